@@ -92,7 +92,7 @@ impl FileLog {
         Ok(FileLog { shared, thread: Some(thread) })
     }
 
-    /// Bytes of calls that are not written yet. The caller sheds load when they are too many.
+    /// Bytes of calls that are not written yet.
     pub fn queued_bytes(&self) -> usize {
         self.shared.state.lock().queued_bytes
     }

@@ -76,7 +76,8 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<(u32, PathBuf)>, DiskError> {
     Ok(segments)
 }
 
-/// Opens a segment and reads it, without the space behind its end that is only reserved and would read as zeros.
+/// Opens a segment and reads it. A hole at its end is not read, but counts as the zeros that it stands for: it is mostly reserved space,
+/// but file systems that compress also make holes of zeros that were written.
 pub(crate) fn read(path: &Path) -> io::Result<(File, Vec<u8>)> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let mut end = 0;
@@ -91,8 +92,8 @@ pub(crate) fn read(path: &Path) -> io::Result<(File, Vec<u8>)> {
             Err(error) => return Err(error.into()),
         }
     }
-    let mut bytes = vec![0; usize::try_from(end).map_err(io::Error::other)?];
-    file.read_exact_at(&mut bytes, 0)?;
+    let mut bytes = vec![0; usize::try_from(file.metadata()?.len().max(end)).map_err(io::Error::other)?];
+    file.read_exact_at(&mut bytes[..end as usize], 0)?;
     Ok((file, bytes))
 }
 

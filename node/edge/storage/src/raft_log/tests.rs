@@ -456,3 +456,18 @@ fn in_a_tmpfs_of_64_kb() {
     drop(log);
     assert!(FileLog::open(&mount, &small(), LogMetrics::default()).is_err_and(|e| matches!(e, DiskError::Full { .. })));
 }
+
+#[test]
+fn zeros_at_the_end_of_the_last_entry_may_be_a_hole() {
+    const BYTES: usize = 300_000;
+    let directory = directory();
+    let log = open(directory.path());
+    // The bytes of entry 256 are zeros.
+    append(&log, BUSY, 256, 1, BYTES).expect("written");
+    drop(log);
+    let (_, path) = segment::list(directory.path()).expect("listed").pop().expect("a segment");
+    let file = fs::OpenOptions::new().write(true).open(path).expect("it opens");
+    let length = file.metadata().expect("its length").len();
+    file.set_len(length / 2).and_then(|()| file.set_len(length)).expect("a hole");
+    assert!(open(directory.path()).read(BUSY, 256, 257, BYTES).expect("readable") == entries(256, 1, BYTES));
+}
