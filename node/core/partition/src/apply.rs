@@ -124,7 +124,10 @@ fn apply_item(
     for RowWrite { key, value } in rows {
         match value {
             Some(value) => writes.put(FamilyKind::Items, key, value),
-            None => writes.delete(FamilyKind::Items, key),
+            None => {
+                state.note_delete(&key, entry);
+                writes.delete(FamilyKind::Items, key);
+            }
         }
     }
     for change in &counts {

@@ -4,6 +4,7 @@
 //! the same. Bounds: remembered ids by count, bytes and age ([`mark_due`](PartitionState::mark_due)), all else by the table's
 //! description or as its [part](crate::parts) says.
 
+mod deletes;
 mod remembered;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use crate::{
     rows::{FamilyKind, ReadError, ReadRows, RowWrites, items_bounds, visit_all},
 };
 use bytes::Bytes;
+use deletes::LastDeletes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{GlobalIndex, LocalIndex, TableDescription, TokenRange};
 use stator_changelog::SequenceNumber;
@@ -48,7 +50,7 @@ pub struct Progress {
     pub last_change: SequenceNumber,
     /// Bytes of all change records ever written.
     pub change_bytes: u64,
-    /// The last entry that deleted an item: the version of all items that are not there.
+    /// The last entry that deleted an item.
     pub last_delete: EntryNumber,
 }
 
@@ -71,6 +73,7 @@ pub struct PartitionState {
     pub(crate) remembered: RememberedIds,
     pub(crate) counts: BTreeMap<IndexNumber, IndexCount>,
     pub(crate) log_size: LogSize,
+    last_deletes: LastDeletes,
     /// What features remember.
     pub(crate) parts: Parts,
 }
@@ -109,6 +112,7 @@ impl PartitionState {
             remembered: RememberedIds::default(),
             counts: BTreeMap::new(),
             log_size: LogSize::default(),
+            last_deletes: LastDeletes::default(),
             parts: Parts::default(),
         }
     }
@@ -330,6 +334,7 @@ impl Loading {
                 remembered: self.remembered,
                 counts: self.counts,
                 log_size: self.log_size,
+                last_deletes: LastDeletes::default(),
                 parts: self.parts,
             })),
         }

@@ -3,6 +3,7 @@
 use super::{Decision, IntendedChange, Intent, ItemVersion, ShowDecision, TransactGet, TransactGot};
 use crate::{
     command::{Answer, Read},
+    effects::EntryNumber,
     insights::AskedKey,
     items::{Get, Got, got_item, item_row_key},
     reply::Reply,
@@ -23,6 +24,8 @@ pub struct ReadTransactions {
     pub decision: Option<Decision>,
     /// Whether any intent stands, if it asks for that.
     pub has_intents: bool,
+    /// The versions that the items have if they are not there, by row key.
+    pub last_deletes: BTreeMap<Vec<u8>, EntryNumber>,
 }
 
 impl ReadState {
@@ -65,6 +68,11 @@ impl Read for TransactGet {
 
     fn prepare(&self, state: &PartitionState, read: &mut ReadState) {
         read.note_intents(state, self.gets.iter().map(|get| &get.key));
+        let Some(table) = state.description() else { return };
+        for row_key in self.gets.iter().map(|get| item_row_key(table, &get.key)) {
+            let last_delete = state.last_delete(&row_key);
+            read.parts.transactions.last_deletes.insert(row_key, last_delete);
+        }
     }
 
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
@@ -90,7 +98,9 @@ fn get(
             return Ok(None);
         }
         let Some(stored) = rows.get(&row_key)? else {
-            let last_delete = if stator_mutants::is(Mutant::MissingAsEver) { 0 } else { state.progress.last_delete.0 };
+            let last_delete =
+                state.parts.transactions.last_deletes.get(&row_key).unwrap_or(&state.progress.last_delete);
+            let last_delete = if stator_mutants::is(Mutant::MissingAsEver) { 0 } else { last_delete.0 };
             let version = ItemVersion::Missing { last_delete };
             return Ok(Some(TransactGot { version, got: Got::default() }));
         };
