@@ -99,8 +99,8 @@ pub(crate) struct Turn<'a> {
 
 impl Turn<'_> {
     fn evaluate(&self, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        // A begun transaction is brought to its end, however old it is.
-        if self.call.birth.wall_ms < reading.mark_ms() && !self.call.command.ends_transaction() {
+        // The cluster's own commands may come again, so it does not matter that their ids are forgotten.
+        if self.call.birth.wall_ms < reading.mark_ms() && self.call.command.is_clients_write() {
             return Ok(self.refused(Refusal::TooOld));
         }
         self.call.command.evaluate(self, reading)
