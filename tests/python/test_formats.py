@@ -21,7 +21,7 @@ from test_three_nodes import voters_everywhere
 
 ARCHIVES = Path(__file__).parent.parent / "data"
 FOUND = "found.json"
-FORMER = ["--format", "1"]
+FORMER = ["--format", "2"]
 CLIENTS = 4
 ALL_NODES = "all-nodes.test"
 TABLE = "upgraded"
@@ -158,12 +158,12 @@ def test_a_cluster_is_upgraded_node_by_node_while_clients_work(former_cluster):
         client.start()
     for node in nodes:
         works_on(clients)
-        assert [one.status()["format"] for one in nodes] == [1, 1, 1]
+        assert [one.status()["format"] for one in nodes] == [2, 2, 2]
         node.stop()
         works_on(clients)
         node.arguments = node.arguments[: -len(FORMER)]
         node.start().wait_ready()
-    wait_until(lambda: [node.status()["format"] for node in nodes] == [2, 2, 2], what="the new format")
+    wait_until(lambda: [node.status()["format"] for node in nodes] == [3, 3, 3], what="the new format")
     works_on(clients)
     for client in clients:
         client.ends.set()
@@ -182,6 +182,6 @@ def is_refused_with_the_former_program(node):
     node.stop()
     newer, node.arguments = node.arguments, node.arguments + FORMER
     assert node.start().process.wait(30) == 1
-    assert "this program reads up to 1: start the version that wrote it" in node.log.read_text()
+    assert "this program reads up to 2: start the version that wrote it" in node.log.read_text()
     node.arguments = newer
     node.start().wait_ready()

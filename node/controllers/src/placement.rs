@@ -81,7 +81,9 @@ impl Placement {
     async fn look(self: &Arc<Placement>, catalog: &Catalog) {
         let alive = self.node.alive();
         let leaders = self.node.leaders_on(&alive).await;
-        let view = ClusterView { alive, given_up: BTreeSet::new(), leaders, plan_ages: self.watch_plans(catalog) };
+        let impaired = alive.iter().copied().filter(|node| !self.node.impairments.of(*node).is_empty()).collect();
+        let view =
+            ClusterView { alive, impaired, given_up: BTreeSet::new(), leaders, plan_ages: self.watch_plans(catalog) };
         let revision = catalog.revision();
         // Thinking about thousands of partitions twice a second would be most of what an idle cluster does.
         if self.settled.lock().as_ref().is_some_and(|settled| (settled.0, &settled.1) == (revision, &view)) {

@@ -23,7 +23,7 @@ pub struct Client {
 impl Client {
     /// A node, a random one, if it runs.
     fn choose(&self) -> Option<(NodeId, Arc<Gateway>)> {
-        let nodes = self.cluster.staying();
+        let nodes = self.cluster.nodes();
         let at = self.cluster.world.throw(|dice| dice.below(nodes.len() as u64)) as usize;
         let node = *nodes.get(at)?;
         Some((node, self.cluster.gateway(node)?))

@@ -13,7 +13,7 @@ use crate::{
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_accelerator::{Accelerator, Audience};
-use stator_catalog::{Catalog, Change, ClusterIdentity, FIRST_NODE, NodeInfo, Outcome, Secret};
+use stator_catalog::{Catalog, Change, ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, Outcome, Secret};
 use stator_cluster::{Node, NodeParts};
 use stator_environment::{DiskError, Environment};
 use stator_format::CLUSTER_FORMAT;
@@ -24,7 +24,7 @@ use stator_regions::Links;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -144,7 +144,7 @@ impl Cluster {
     async fn admit(&self, through: NodeId, directory: u128) -> Result<NodeId, String> {
         let node = self.node(through).ok_or("the node to join through is down")?;
         let start = node_start(directory, 0);
-        let change = stator_catalog::Change::AddNode { node: start, token: None };
+        let change = Change::AddNode { node: start, token: None };
         match node.change(change, node.deadline(Duration::from_secs(30))).await.map_err(|error| error.to_string())? {
             Outcome::Node(id) => Ok(id),
             other => Err(format!("the catalog answered a node with {other:?}")),
@@ -279,30 +279,28 @@ impl Cluster {
         }
     }
 
-    /// The nodes that were not taken out, as the newest catalog that a node knows has them.
-    pub fn staying(&self) -> Vec<NodeId> {
-        let nodes = self.nodes();
-        if !self.removes.load(Ordering::Relaxed) {
-            return nodes;
-        }
-        let Some(newest) = self.newest_catalog() else { return nodes };
-        let is_joined = |id: &NodeId| newest.joined_nodes().any(|node| node.id == *id);
-        nodes.into_iter().filter(is_joined).collect()
-    }
-
     /// The newest catalog that a node knows; `None`: no node is up.
     pub fn newest_catalog(&self) -> Option<Arc<Catalog>> {
         let catalogs = self.nodes().into_iter().filter_map(|id| self.node(id)).map(|node| node.catalog());
         catalogs.max_by_key(|catalog| catalog.revision())
     }
 
-    /// Takes a node out of the cluster for good; its machine goes on until the end.
-    pub async fn remove(&self, id: NodeId) -> Result<(), String> {
+    /// Takes a node out of the cluster, as `stator nodes remove` does. Its process ends when it is removed.
+    pub async fn remove(self: &Arc<Cluster>, id: NodeId) -> Result<(), String> {
         let through = self.nodes().into_iter().find(|node| *node != id && self.node(*node).is_some());
         let node = through.and_then(|through| self.node(through)).ok_or("no node is up")?;
-        self.removes.store(true, Ordering::Relaxed);
-        let change = Change::RemoveNode { id };
-        node.change(change, node.deadline(Duration::from_secs(10))).await.map(|_| ()).map_err(|error| error.to_string())
+        if !self.removes.swap(true, Ordering::Relaxed) {
+            tokio::spawn(end_removed(Arc::downgrade(self)));
+        }
+        stator_cluster::decommission(&node, id, node.deadline(Duration::from_secs(10)))
+            .await
+            .map_err(|error| error.to_string())
+    }
+
+    /// A machine is gone for good, with its disk.
+    pub fn destroy(&self, id: NodeId) {
+        self.kill(id);
+        self.machines.lock().remove(&id);
     }
 
     /// A node's disk answers with an error until its process ends.
@@ -366,6 +364,11 @@ impl Cluster {
         }
     }
 
+    /// Looks at a node's disk, or does something to it.
+    pub fn disk<T>(&self, id: NodeId, touch: impl FnOnce(&Disk) -> T) -> Option<T> {
+        self.machines.lock().get(&id).map(|machine| touch(&machine.disk))
+    }
+
     /// Somebody removes the files of a node's Raft log. The node must be down.
     pub fn remove_log(&self, id: NodeId) {
         if let Some(machine) = self.machines.lock().get(&id) {
@@ -379,9 +382,18 @@ impl Cluster {
     }
 }
 
+/// Nobody speaks with a removed node any more, so its process ends and cannot be started again.
+async fn end_removed(cluster: Weak<Cluster>) {
+    while let Some(cluster) = cluster.upgrade() {
+        let catalog = cluster.newest_catalog().unwrap_or_default();
+        catalog.nodes().filter(|node| node.state == NodeState::Removed).for_each(|node| cluster.destroy(node.id));
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
 /// A node with its way in.
 async fn start(parts: NodeParts, settings: &AllSettings, world: Arc<World>) -> Result<Started, String> {
-    let (environment, network) = (parts.environment.clone(), parts.network.clone());
+    let network = parts.network.clone();
     let functions = Arc::new(Functions::new(world));
     let registry = Arc::new(Mutex::new(Registry::default()));
     let node = Node::start(parts, &mut Registry::default()).await.map_err(|error| error.to_string())?;
@@ -398,7 +410,7 @@ async fn start(parts: NodeParts, settings: &AllSettings, world: Arc<World>) -> R
         Accelerator::start(&node, &network, stator_accelerator::Settings::default(), &mut Registry::default());
     let (door, tables) = (accelerator.door(Audience::Http), node.clone());
     let gateway = Gateway::new(GatewayParts {
-        environment,
+        environment: node.environment().clone(),
         dax_door: door.clone(),
         accelerators: node.accelerators.clone(),
         door,

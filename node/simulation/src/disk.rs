@@ -12,6 +12,9 @@ use std::{
     time::Duration,
 };
 
+/// The speed of a disk that syncs nothing until it is given another.
+pub const HANGS: Duration = Duration::MAX;
+
 /// Rows and log of one node, which outlive its processes.
 pub struct Disk {
     world: Arc<World>,
@@ -118,6 +121,10 @@ async fn sync_all(world: Arc<World>, log: Arc<MemoryLog>, sync_most: Arc<Mutex<D
             return;
         }
         let most = *sync_most.lock();
+        if most == HANGS {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        }
         let takes = world.throw(|dice| dice.between(Duration::from_micros(50), most));
         tokio::time::sleep(takes).await;
         log.sync(waiting);

@@ -1,14 +1,13 @@
 //! What goes wrong. A run's faults are a list that is made from the seed beforehand, so that one can see which of them matter.
 
-use crate::{cluster::Cluster, network::Weather, world::Dice};
+use crate::{cluster::Cluster, disk::HANGS, network::Weather, world::Dice};
 use stator_environment::DiskError;
 use stator_item::NodeId;
 use std::{fmt, sync::Arc, time::Duration};
 
 /// Nodes of a cluster at most.
 const NODES_MAX: usize = 7;
-/// Nodes that must stay: with fewer a partition has no three places.
-const NODES_MIN: usize = 3;
+pub const MONTH_MS: i64 = 30 * 24 * 3_600_000;
 
 /// One kind of trouble. Numbers choose among the nodes that there are then.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,12 +31,16 @@ pub enum Fault {
     /// A node's syncs take long; or longer than anybody waits.
     SlowDisk(u64),
     HangingDisk(u64),
+    /// A node's disk syncs nothing until it heals.
+    StalledDisk(u64),
     /// A node's disk gives errors, has no space, is damaged.
     FailingDisk(u64),
     FullDisk(u64),
     DamagedDisk(u64),
     /// A node's wall clock jumps.
     Jump(u64, i64),
+    /// The second node's wall clock jumps by a month, back or ahead. Always the same node's, as most clocks have to be about right.
+    WrongMonth(bool),
     /// Many messages are lost and doubled; all are late, and overtake one another.
     Storm,
     Delay,
@@ -123,7 +126,7 @@ fn kinds(dice: &mut Dice) -> Vec<Kind> {
     (0..1 + dice.below(6)).map(|_| KINDS[dice.below(KINDS.len() as u64) as usize]).collect()
 }
 
-fn fault(kind: Kind, dice: &mut Dice) -> Fault {
+fn fault(kind: Kind, all: &[Kind], dice: &mut Dice) -> Fault {
     let (one, other) = (dice.throw(), dice.throw());
     match kind {
         Kind::Crash => Fault::Crash(one),
@@ -136,10 +139,13 @@ fn fault(kind: Kind, dice: &mut Dice) -> Fault {
         Kind::Cut => Fault::Cut(one, other),
         Kind::Ring => Fault::Ring,
         Kind::SlowDisk => Fault::SlowDisk(one),
+        Kind::HangingDisk if other % 2 == 0 => Fault::StalledDisk(one),
         Kind::HangingDisk => Fault::HangingDisk(one),
         Kind::FailingDisk => Fault::FailingDisk(one),
         Kind::FullDisk => Fault::FullDisk(one),
         Kind::DamagedDisk => Fault::DamagedDisk(one),
+        // A node that is left alone has no other clock to go by.
+        Kind::Jump if other % 3 == 0 && !all.contains(&Kind::Remove) => Fault::WrongMonth(dice.chance(500)),
         Kind::Jump => Fault::Jump(one, dice.below(240_000) as i64 - 120_000),
         Kind::Storm => Fault::Storm,
         Kind::Delay => Fault::Delay,
@@ -163,7 +169,7 @@ pub fn plan(dice: &mut Dice, torment: Duration, only: &[Kind]) -> Vec<Planned> {
     while time < torment {
         let after = dice.between(Duration::from_millis(100), Duration::from_secs(3));
         let kind = kinds[dice.below(kinds.len() as u64) as usize];
-        let fault = fault(kind, dice);
+        let fault = fault(kind, kinds, dice);
         // An election takes two seconds: half of the faults last longer.
         let lasts = dice.between(Duration::from_millis(50), Duration::from_secs(5));
         let overlaps = dice.chance(250);
@@ -204,6 +210,7 @@ impl Fault {
             }
             Fault::SlowDisk(number) => cluster.set_disk_speed(choose(number), Duration::from_millis(400)),
             Fault::HangingDisk(number) => cluster.set_disk_speed(choose(number), Duration::from_secs(20)),
+            Fault::StalledDisk(number) => cluster.set_disk_speed(choose(number), HANGS),
             Fault::FailingDisk(number) => {
                 let reason = "an input/output error".to_owned();
                 cluster.fail_disk(choose(number), &DiskError::Failed { action: "sync", reason });
@@ -213,6 +220,7 @@ impl Fault {
                 cluster.fail_disk(choose(number), &DiskError::Damaged("a checksum is wrong".to_owned()));
             }
             Fault::Jump(number, by_ms) => cluster.jump(choose(number), by_ms),
+            Fault::WrongMonth(is_ahead) => cluster.jump(NodeId(2), if is_ahead { MONTH_MS } else { -MONTH_MS }),
             Fault::Storm => cluster.wires.set_weather(Weather {
                 loss_per_mille: 200,
                 duplicate_per_mille: 100,
@@ -224,13 +232,12 @@ impl Fault {
                 ..Weather::default()
             }),
             Fault::Join if nodes.len() < NODES_MAX => join(cluster).await,
-            Fault::Remove(number) if cluster.staying().len() > NODES_MIN => {
-                let staying = cluster.staying();
-                let node = staying[(number % staying.len() as u64) as usize];
+            Fault::Remove(number) => {
+                let node = choose(number);
                 let removed = tokio::time::timeout(Duration::from_secs(10), cluster.remove(node)).await;
                 cluster.world.note(|| format!("removing node {node}: {removed:?}"));
             }
-            Fault::Join | Fault::Remove(_) => {}
+            Fault::Join => {}
         }
     }
 }

@@ -4,8 +4,11 @@
 //! A schedule is played with a seed, which decides all that it leaves open: delays, elections, how long syncs take. The sound product
 //! passes each with every seed; `mutants.rs` says which mistakes each shows.
 
+mod catching_up;
 mod entries;
+mod impairments;
 mod leases;
+mod operators;
 mod outages;
 mod regressions;
 mod stage;
@@ -87,6 +90,30 @@ schedules! {
     SLEEPING_LEADER_REMOVED = "sleeping-leader-removed", regressions::sleeping_leader_removed;
     /// A node's disk fails while it opens replicas.
     DISK_FAILS_AT_OPENING = "disk-fails-at-opening", regressions::disk_fails_at_opening;
+    /// An operator makes five nodes three without waiting, one of these dies, and he tries to remove another.
+    HASTY_OPERATOR = "hasty-operator", operators::hasty_operator;
+    /// Two of three nodes are lost for good, and the cluster is recovered from the third.
+    LOST_MAJORITY = "lost-majority", operators::lost_majority;
+    /// Three of five nodes are lost for good, and with them all replicas of a partition.
+    LOST_PARTITION = "lost-partition", operators::lost_partition;
+    /// A replica needs a snapshot that takes long, while its table is written to and the log is short.
+    SNAPSHOT_UNDER_WRITES = "snapshot-under-writes", catching_up::snapshot_under_writes;
+    /// A leader dies for good while one of its two followers receives a snapshot.
+    VOTER_WITHOUT_STATE = "voter-without-state", catching_up::voter_without_state;
+    /// A node that has missed many writes is asked for eventually consistent reads as soon as it is back.
+    RETURNING_READER = "returning-reader", catching_up::returning_reader;
+    /// A replica is moved away under slow reads; then its node starts again, and hears only one that does not know of it.
+    DROPPED_REPLICA = "dropped-replica", catching_up::dropped_replica;
+    /// A leader's disk syncs nothing for two minutes.
+    STALLED_DISK = "stalled-disk", impairments::stalled_disk;
+    /// One disk after the other is nearly full.
+    FULL_DISKS = "full-disks", impairments::full_disks;
+    /// A leader's clock is wrong by minutes or by a month, and its node starts again with it.
+    WRONG_CLOCK = "wrong-clock", impairments::wrong_clock;
+    /// Many transactions wait for a partition without a majority, and another one loses its coordinator.
+    SICK_HOME = "sick-home", impairments::sick_home;
+    /// Request tokens fill their share of memory, and their partitions fall asleep.
+    MANY_TOKENS = "many-tokens", impairments::many_tokens;
     /// An entry comes into the log of another term than it was evaluated in.
     OTHER_TERM = "other-term", entries::other_term;
     /// An entry comes into the log without the one that it was evaluated on.

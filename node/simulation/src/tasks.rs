@@ -29,6 +29,7 @@ pub struct Life {
     tasks_begun: Mutex<u64>,
     /// What broke an invariant of the program.
     panics: Mutex<Vec<String>>,
+    blocking_time: Mutex<Duration>,
 }
 
 impl Life {
@@ -38,12 +39,18 @@ impl Life {
             tasks: Mutex::new(BTreeMap::new()),
             tasks_begun: Mutex::new(0),
             panics: Mutex::default(),
+            blocking_time: Mutex::new(BLOCKING_TIME),
         })
     }
 
     /// What its tasks panicked with.
     pub fn panics(&self) -> Vec<String> {
         self.panics.lock().clone()
+    }
+
+    /// Work that may wait for the disk takes this long if it begins from now on; `None`: as usual.
+    pub fn set_blocking_time(&self, time: Option<Duration>) {
+        *self.blocking_time.lock() = time.unwrap_or(BLOCKING_TIME);
     }
 
     pub fn is_alive(&self) -> bool {
@@ -148,8 +155,9 @@ impl Tasks for NodeTasks {
     }
 
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
+        let time = *self.life.blocking_time.lock();
         Box::pin(async move {
-            tokio::time::sleep(BLOCKING_TIME).await;
+            tokio::time::sleep(time).await;
             work();
         })
     }

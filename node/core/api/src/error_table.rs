@@ -195,6 +195,9 @@ impl From<Refusal> for ApiError {
             Refusal::Overloaded => ApiError::Throttled(
                 "The request was throttled as the partition has too much work waiting. Retry it after a while.".into(),
             ),
+            Refusal::DiskFull(node) => ApiError::Throttled(format!(
+                "The disk of node {node} is nearly full. Reads and deletes go on; other writes are taken again when it has room"
+            )),
             Refusal::ChangeLogFull => ApiError::Throttled(INDEX_PROVISIONED.into()),
             Refusal::StreamFull => ApiError::Throttled(
                 "The records of the table's stream have reached their quota of disk space. Writes are taken again as records \
@@ -266,6 +269,7 @@ impl From<CatalogRefusal> for ApiError {
             | CatalogRefusal::OtherDirectory(_)
             | CatalogRefusal::LastNode(_)
             | CatalogRefusal::OnlyVoter { .. }
+            | CatalogRefusal::NoMajorityLeft { .. }
             | CatalogRefusal::NodesMax { .. }
             | CatalogRefusal::NoSuchPartition(_)
             | CatalogRefusal::StaleEpoch { .. }

@@ -66,7 +66,7 @@ impl<'a> Accelerated<'a> {
 
     /// Nodes that may have replicas. The others only answer reads from memory.
     pub fn storing_nodes(self) -> impl Iterator<Item = &'a NodeDescription> {
-        self.0.joined_nodes().filter(move |node| self.stores(node.id))
+        self.0.joined_nodes().filter(move |node| self.stores(node.id) && !self.0.leaving.contains(&node.id))
     }
 
     /// What DAX's API has made.

@@ -96,6 +96,10 @@ pub struct Catalog {
     /// Nodes that store nothing.
     pub(crate) accelerators: BTreeSet<NodeId>,
     pub(crate) dax: DaxResources,
+    /// Nodes that are removed as soon as they have no replicas.
+    pub(crate) leaving: BTreeSet<NodeId>,
+    /// The latest last.
+    pub(crate) recoveries: Vec<crate::Recovery>,
     /// Clients' tables by name. Derived from `tables`.
     pub(crate) table_ids: BTreeMap<String, TableId>,
     /// Derived from `partitions`.

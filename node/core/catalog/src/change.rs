@@ -1,20 +1,20 @@
-//! Changes of the catalog, their outcomes, and the reasons to refuse them.
+//! Changes of the catalog, and their outcomes.
 
 use crate::{
-    acceleration::{AcceleratorChange, DaxRefusal},
-    authority::{AuthorityChange, AuthorityRefusal},
+    acceleration::AcceleratorChange,
+    authority::AuthorityChange,
     cluster::{ClusterIdentity, JoinTokenHash, NodeInfo},
-    function::{Function, FunctionChange, FunctionRefusal},
-    mapping::{Mapping, MappingChange, MappingId},
+    function::{Function, FunctionChange},
+    mapping::{Mapping, MappingChange},
     partition::{Member, MembershipPlan, MembershipProposal},
-    region::{RegionChange, RegionRefusal},
+    region::RegionChange,
     resource_policy::ResourcePolicyChange,
-    scaling::{ScalingChange, ScalingResource},
+    scaling::ScalingChange,
     secret::Secret,
     system_table::SystemTable,
     table::{
         IndexProjection, InsightsMode, KeyAttribute, KeySchema, OnDemandThroughput, StreamView, TableClass,
-        TableDescription, TableStatus, Throughput, VectorSchema,
+        TableDescription, Throughput, VectorSchema,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -51,6 +51,7 @@ pub enum Change {
         id: NodeId,
         node: NodeInfo,
     },
+    /// Removes a node at once, whatever becomes of its groups. For clusters whose format does not have `Decommission` yet.
     RemoveNode {
         id: NodeId,
     },
@@ -187,6 +188,8 @@ pub enum Change {
     /// Replaces the cluster's certificate authority.
     Authority(AuthorityChange),
     Accelerator(AcceleratorChange),
+    Decommission(crate::Decommission),
+    Recover(Box<crate::Recover>),
 }
 
 impl Change {
@@ -199,6 +202,7 @@ impl Change {
             | Change::ChangeTimeToLive { .. }
             | Change::PlanMembers(_)
             | Change::DeleteAccessKey { .. }
+            | Change::Recover(_)
             | Change::Function(_)
             | Change::Mapping(_)
             | Change::ResourcePolicy(_)
@@ -208,6 +212,7 @@ impl Change {
             | Change::AddNode { .. }
             | Change::UpdateNode { .. }
             | Change::RemoveNode { .. }
+            | Change::Decommission(_)
             | Change::AddJoinToken { .. }
             | Change::RemoveJoinToken { .. }
             | Change::TableReady { .. }
@@ -403,96 +408,4 @@ pub enum Outcome {
     ResourcePolicy {
         revision: u64,
     },
-}
-
-/// Why a change was refused. It changed nothing.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
-pub enum CatalogRefusal {
-    #[error("the cluster was made already")]
-    AlreadyInitialised,
-    #[error("the cluster is not made yet")]
-    NotInitialised,
-    #[error("the join token is unknown, used up or has expired")]
-    BadJoinToken,
-    #[error("there are {max} join secrets already: revoke some, as `stator join-secret list` shows them")]
-    JoinTokensMax { max: usize },
-    #[error("node {0} does not exist or was removed")]
-    NoSuchNode(NodeId),
-    #[error("node {id} has started {known} times already, not {shown}: its data directory was copied or set back")]
-    DirectorySetBack { id: NodeId, known: u64, shown: u64 },
-    #[error("the data has format {needed}, this program reads up to {reads}: start the version that wrote it or later")]
-    OldProgram { reads: u32, needed: u32 },
-    #[error("node {0} has another data directory")]
-    OtherDirectory(NodeId),
-    #[error("node {0} is the last one and cannot be removed")]
-    LastNode(NodeId),
-    #[error(
-        "node {node} has the only voting replica of partition {partition}: remove it when others have replicas, as `stator status` shows"
-    )]
-    OnlyVoter { node: NodeId, partition: PartitionId },
-    #[error("there are {max} nodes already")]
-    NodesMax { max: usize },
-    #[error("Table already exists: {0}")]
-    TableExists(String),
-    #[error("Table: {0} not found")]
-    NoSuchTable(String),
-    /// The table is being created, updated or deleted.
-    #[error("table {name} is busy: {status:?}")]
-    TableBusy { name: String, status: TableStatus },
-    #[error("the table is protected against deletion")]
-    DeletionProtected(String),
-    #[error("index {0} does not exist")]
-    NoSuchIndex(String),
-    /// The text is DynamoDB's.
-    #[error("{0}")]
-    LimitExceeded(String),
-    /// The update does not fit the table. The text is DynamoDB's.
-    #[error("{0}")]
-    Invalid(String),
-    #[error("partition {0} does not exist")]
-    NoSuchPartition(PartitionId),
-    #[error("partition {partition} is at epoch {current}")]
-    StaleEpoch { partition: PartitionId, current: u64 },
-    #[error("partition {0} has a plan already")]
-    PlanExists(PartitionId),
-    #[error("the plan for partition {0} is not a possible one")]
-    BadPlan(PartitionId),
-    #[error("access key {0} exists already")]
-    AccessKeyExists(String),
-    #[error("access key {0} does not exist")]
-    NoSuchAccessKey(String),
-    #[error("there are {max} access keys already")]
-    AccessKeysMax { max: usize },
-    #[error("there is no such capacity to scale")]
-    NothingToScale(ScalingResource),
-    #[error("there is no such scalable target")]
-    NoSuchTarget(ScalingResource),
-    #[error("scalable target {0} does not exist")]
-    NoSuchTargetNumber(u64),
-    #[error("scaling policy {name} does not exist")]
-    NoSuchPolicy { resource: ScalingResource, name: String },
-    #[error("event source mapping {0} does not exist")]
-    NoSuchMapping(MappingId),
-    #[error("event source mapping {0} has the same source and function")]
-    MappingExists(MappingId),
-    #[error("event source mapping {0} is being changed")]
-    MappingBusy(MappingId),
-    /// The stream of a new mapping does not exist or is disabled.
-    #[error("there is no such stream")]
-    NoSuchStream,
-    /// The resource has no policy, or another one than expected.
-    #[error("there is no such resource policy")]
-    NoSuchResourcePolicy,
-    #[error("there would be more than {max} tags")]
-    TooManyTags { max: usize },
-    #[error(transparent)]
-    Function(#[from] FunctionRefusal),
-    #[error("a replica in another region is being made or deleted")]
-    ReplicasBusy,
-    #[error(transparent)]
-    Region(#[from] RegionRefusal),
-    #[error(transparent)]
-    Authority(#[from] AuthorityRefusal),
-    #[error(transparent)]
-    Dax(#[from] DaxRefusal),
 }

@@ -111,3 +111,13 @@ impl JoinToken {
         now_ms < self.expires_ms && (has_room || known.is_some_and(|known| self.nodes.contains(&known)))
     }
 }
+
+/// For people: "node 2", "nodes 2, 3 and 4".
+pub fn name_nodes<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    let ids: Vec<String> = nodes.into_iter().map(NodeId::to_string).collect();
+    match ids.as_slice() {
+        [] => "no node".to_owned(),
+        [one] => format!("node {one}"),
+        [first @ .., last] => format!("nodes {} and {last}", first.join(", ")),
+    }
+}

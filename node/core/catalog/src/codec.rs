@@ -115,6 +115,8 @@ sections! {
         accelerators: BTreeSet<NodeId>,
         dax: crate::acceleration::DaxResources,
     },
+    16 Leaving { leaving: BTreeSet<NodeId> },
+    17 Recoveries { recoveries: Vec<crate::Recovery> },
 }
 
 first_version!(
@@ -134,4 +136,6 @@ first_version!(
     GlobalTables => "catalog's global tables",
     Authority => "catalog's authority",
     Accelerations => "catalog's accelerator",
+    Leaving => "catalog's leaving nodes",
+    Recoveries => "catalog's recoveries",
 );

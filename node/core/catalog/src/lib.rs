@@ -14,11 +14,14 @@ mod catalog;
 pub mod change;
 pub mod cluster;
 pub mod codec;
+pub mod decommission;
 pub mod function;
 pub mod global_table;
 pub mod mapping;
 pub mod partition;
 pub mod placement;
+pub mod recovery;
+mod refusal;
 pub mod region;
 pub mod resource_policy;
 pub mod routing;
@@ -35,11 +38,12 @@ pub use acceleration::{
 pub use authority::{Authorities, AuthorityChange, AuthorityRefusal, ClusterKeys, Renewal, RenewalStep};
 pub use catalog::{Catalog, DeletedTable};
 pub use change::{
-    BillingMode, BillingSpec, CapacityUpdate, CatalogRefusal, Change, ChangeId, GlobalIndexSpec, IndexUpdate,
-    LocalIndexSpec, OnDemandLimit, Outcome, Stamp, StreamUpdate, TableSpec, TableUpdate,
+    BillingMode, BillingSpec, CapacityUpdate, Change, ChangeId, GlobalIndexSpec, IndexUpdate, LocalIndexSpec,
+    OnDemandLimit, Outcome, Stamp, StreamUpdate, TableSpec, TableUpdate,
 };
 pub use cluster::{AccessKey, ClusterIdentity, JoinToken, JoinTokenHash, NodeDescription, NodeInfo, NodeState};
 pub use codec::{decode_change, encode_change};
+pub use decommission::Decommission;
 pub use function::{
     Alias, AliasUpdate, CODE_STORAGE_BYTES_MAX, CONCURRENCY_MAX, EventInvokeConfig, EventInvokeConfigUpdate,
     FUNCTION_TAGS_MAX, FUNCTIONS_BYTES_MAX, Function, FunctionChange, FunctionChangeKind, FunctionCode,
@@ -54,6 +58,8 @@ pub use mapping::{
 };
 pub use partition::{Member, MembershipPlan, MembershipProposal, PartitionDescription, Role, TokenRange};
 pub use placement::{PARTITION_READ_UNITS, PARTITION_WRITE_UNITS, partitions_needed};
+pub use recovery::{Recover, Recovery};
+pub use refusal::CatalogRefusal;
 pub use region::{
     GlobalTable, Introduction, LinkedRegion, REGION_CONTACTS_MAX, REGIONS_MAX, RegionChange, RegionRefusal,
     RegionToken, RegionTokenHash, Regions, ReplicaStatus, TableReplica,

@@ -6,9 +6,12 @@ mod tests;
 
 pub use moves::{ClusterView, Move, moves};
 
-use crate::{Accelerated, Catalog, Role, TABLE_PARTITIONS_MAX, Throughput};
-use stator_item::{NodeId, PartitionId};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::{Accelerated, Catalog, Member, PartitionDescription, Role, TABLE_PARTITIONS_MAX, Throughput, TokenRange};
+use stator_item::{NodeId, PartitionId, TableId};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Replicas of a partition if there are enough nodes.
 pub const REPLICAS_MAX: usize = 3;
@@ -43,6 +46,21 @@ fn replicas_wanted(partition: PartitionId, nodes_count: usize) -> usize {
         REPLICAS_MAX
     };
     nodes_count.min(most)
+}
+
+/// The members of a partition, and those of its plan. While there is a plan, the group may go by either or by both.
+pub fn configurations<'a>(
+    catalog: &'a Catalog,
+    partition: &'a PartitionDescription,
+) -> impl Iterator<Item = &'a [Member]> {
+    std::iter::once(&partition.members[..]).chain(catalog.plan(partition.id).map(|plan| &plan.members[..]))
+}
+
+/// Whether more than half of the voters among these members have their data, on nodes that are alive.
+pub fn has_majority(catalog: &Catalog, members: &[Member], alive: &BTreeSet<NodeId>) -> bool {
+    let voters = || members.iter().filter(|member| member.role == Role::Voter);
+    let living = voters().filter(|voter| alive.contains(&voter.node) && !catalog.is_lost(voter.replica));
+    2 * living.count() > voters().count()
 }
 
 /// A node that may get replicas.
@@ -93,9 +111,23 @@ impl ReplicaPlacer {
         self.nodes.len()
     }
 
+    /// Adds a new partition to the catalog, as a step of a change.
+    pub(crate) fn add_partition(&mut self, catalog: &mut Catalog, table: TableId, tokens: TokenRange, number: u64) {
+        catalog.last_ids.partition.0 += 1;
+        let mut members = Vec::new();
+        for (node, role) in self.place_partition(number) {
+            catalog.last_ids.replica.0 += 1;
+            members.push(Member { replica: catalog.last_ids.replica, node, role });
+        }
+        let partition =
+            Arc::new(PartitionDescription { id: catalog.last_ids.partition, table, tokens, epoch: 1, members });
+        catalog.routing.put(&partition);
+        catalog.partitions.insert(partition.id, partition);
+    }
+
     /// Nodes for the replicas of a new partition. The first one is the first leader; `number`, the partition's position in its table,
     /// spreads these leaders over the nodes.
-    pub(crate) fn place_partition(&mut self, number: u64) -> Vec<(NodeId, Role)> {
+    fn place_partition(&mut self, number: u64) -> Vec<(NodeId, Role)> {
         let mut taken: BTreeSet<NodeId> = BTreeSet::new();
         while taken.len() < REPLICAS_MAX
             && let Some(node) = self.next_node(&taken, &BTreeSet::new())

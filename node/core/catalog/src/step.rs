@@ -38,6 +38,8 @@ impl Catalog {
             Change::AddNode { node, token } => self.add_node(node, token.as_ref(), at),
             Change::UpdateNode { id, node } => self.update_node(id, node),
             Change::RemoveNode { id } => self.remove_node(id),
+            Change::Decommission(change) => change.make(self),
+            Change::Recover(change) => change.make(self, at),
             Change::AddJoinToken { token, expires_ms, nodes_max } => {
                 let made = JoinToken { created_ms: at.now_ms, expires_ms, nodes_max, nodes: Vec::new() };
                 self.add_join_token(token, made)
@@ -90,6 +92,7 @@ impl Catalog {
         }?;
         if outcome != Outcome::Unchanged {
             self.revision += 1;
+            crate::decommission::go_on(self);
             authority::go_on(self, at);
         }
         Ok(outcome)

@@ -159,6 +159,26 @@ mutants! {
     DropTombstonesEarly = "drop-tombstones-early",
     /// What another region did not take counts as sent.
     CountUnsentAsSent = "count-unsent-as-sent",
+    /// A node is removed at once, whatever becomes of its groups.
+    RemoveAtOnce = "remove-at-once",
+    /// A group keeps the voters of removed nodes unless other nodes take their places.
+    NeverShrink = "never-shrink",
+    /// The log is purged without regard to a snapshot on its way.
+    PurgeUnderSnapshot = "purge-under-snapshot",
+    /// A replica that receives a snapshot does not vote.
+    NoVoteWhileInstalling = "no-vote-while-installing",
+    /// A replica answers eventually consistent reads as soon as it hears a leader.
+    ReadBeforeCaughtUp = "read-before-caught-up",
+    /// A read goes on over the rows of a replica that is being dropped.
+    ReadDroppedRows = "read-dropped-rows",
+    /// A replica that was removed is opened again if an old catalog names it.
+    ReopenRemoved = "reopen-removed",
+    /// A node whose disk hangs goes on as if it did not.
+    IgnoreStall = "ignore-stall",
+    /// A node goes by its own wall clock, whatever the others show.
+    TrustOwnClock = "trust-own-clock",
+    /// The sweep of transactions takes the oldest ones, also if they wait for a partition that does not answer.
+    SweepOldestOnly = "sweep-oldest-only",
 }
 
 /// Whether the mistake is to be made here and now.

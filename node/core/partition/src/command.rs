@@ -18,7 +18,9 @@ use crate::{
     rows::{ReadError, ReadRows},
     state::{PartitionState, ReadState},
     streams::{FindRecord, KeepStreams, ReadShard, ShowShards},
-    transactions::{Decide, Finish, Forget, ForgetRequests, Prepare, ShowDecision, TransactGet, TransactOne},
+    transactions::{
+        Decide, Finish, Forget, ForgetRequests, Prepare, ShowDecision, TransactGet, TransactOne, TransactionWrite,
+    },
     triggers::{BeginTrigger, ShowTrigger, TriggerChange},
     vectors::Search,
 };
@@ -284,6 +286,17 @@ impl Command {
         match self {
             Command::TransactOne(one) => one.request.is_some(),
             Command::Prepare(prepare) => prepare.request.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Whether it brings new data, of a client or of another region. Deletes do not, nor what follows from writes that were taken.
+    pub fn adds_data(&self) -> bool {
+        let adds = |write: &TransactionWrite| matches!(write, TransactionWrite::Put(_) | TransactionWrite::Update(_));
+        match self {
+            Command::Put(_) | Command::Update(_) | Command::Merge(_) => true,
+            Command::TransactOne(one) => one.writes.iter().any(adds),
+            Command::Prepare(prepare) => prepare.writes.iter().any(adds),
             _ => false,
         }
     }

@@ -125,4 +125,7 @@ pub enum Refusal {
     /// More of a capacity was consumed than there is: nothing was done.
     #[error("throttled: {}", .0.reason())]
     Throttled(Box<Throttled>),
+    /// The command would add data, and the disk of this node has no room for it: nothing was done.
+    #[error("the disk of node {0} is nearly full")]
+    DiskFull(stator_item::NodeId),
 }

@@ -195,7 +195,7 @@ impl Node {
 
     /// The partitions whose replicas here, as applied, wait for the end of a transaction.
     pub fn unfinished_transactions(&self) -> Vec<PartitionId> {
-        let is_waiting = |state: &PartitionState| !state.unfinished_transactions(1).is_empty();
+        let is_waiting = |state: &PartitionState| !state.is_settled();
         let waiting = self.replicas().into_iter().filter(|replica| replica.applied(is_waiting) == Some(true));
         waiting.map(|replica| replica.description().id).collect()
     }

@@ -8,7 +8,8 @@ mod watching;
 
 pub(crate) use client::{CatalogClient, wake};
 pub use copy::Copy;
+pub(crate) use machine::removed_key;
 pub use machine::stored_catalog;
-pub(crate) use messages::{ACCELERATOR_FORMAT, Answer, Message, decode, encode};
+pub(crate) use messages::{ACCELERATOR_FORMAT, Answer, Message, OPERATIONS_FORMAT, decode, encode};
 pub use messages::{ReplicaReport, Report};
 pub(crate) use watching::{WAIT_MAX, Watching};

@@ -9,6 +9,10 @@ use stator_item::{NodeId, PartitionId, Timestamp};
 use stator_partition::{Attempt, CommandId, Refusal, Reply, codec};
 use stator_replica::{Consistency, Request};
 use std::{sync::Arc, time::Duration};
+use tokio::sync::Semaphore;
+
+/// Bytes of the commands of all other nodes that this one works on at once.
+const BYTES_MAX: usize = 128 << 20;
 
 #[derive(Serialize, Deserialize)]
 struct Header {
@@ -77,15 +81,25 @@ pub(crate) async fn forward(
 
 /// Takes forwarded commands to the replica here.
 pub(crate) struct ForwardHandler {
-    pub host: Arc<Host>,
+    host: Arc<Host>,
+    /// A permit for each byte.
+    room: Arc<Semaphore>,
+}
+
+impl ForwardHandler {
+    pub fn new(host: Arc<Host>) -> ForwardHandler {
+        ForwardHandler { host, room: Arc::new(Semaphore::new(BYTES_MAX)) }
+    }
 }
 
 impl Handler for ForwardHandler {
     fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let host = self.host.clone();
+        let room = self.room.clone().try_acquire_many_owned(u32::try_from(body.len()).unwrap_or(u32::MAX));
         Box::pin(async move {
             let forwarded = decode(&body, &host.parts.environment).map_err(|error| error.to_string())?;
             let outcome = match host.replica(forwarded.partition) {
+                Some(_) if room.is_err() && !forwarded.request.command.ends_transaction() => Err(Refusal::Overloaded),
                 Some(replica) => host.submit(&replica, forwarded.request).await,
                 None => Err(Refusal::NotLeader { leader: None }),
             };

@@ -1,13 +1,13 @@
 //! The replicas on this node: opens, initializes and removes them as the catalog says.
 
 use crate::{
-    accelerators::Accelerators, catalog::CatalogClient, contributors::Contributors, requests::Requests,
-    settings::Settings,
+    accelerators::Accelerators, catalog::CatalogClient, clock::ClusterClock, contributors::Contributors,
+    impairments::Impairments, removed::LastRemoval, requests::Requests, settings::Settings,
 };
 use parking_lot::RwLock;
 use stator_catalog::{Catalog, Change, Member, PartitionDescription, Role};
-use stator_consensus::ConsensusError;
-use stator_environment::{RaftLog, ReplicaLogState};
+use stator_consensus::{ConsensusError, Group};
+use stator_environment::{DiskError, RaftLog, ReplicaLogState};
 use stator_item::{NodeId, PartitionId, ReplicaId, TableId};
 use stator_partition::{Command, Refusal, Reply, insights::Contributor};
 use stator_replica::{Parts, Replica, Request, StoredState, remove, stored_state};
@@ -31,6 +31,9 @@ pub(crate) struct Host {
     pub log: Arc<dyn RaftLog>,
     pub client: Arc<CatalogClient>,
     pub accelerators: Arc<Accelerators>,
+    pub clock: Arc<ClusterClock>,
+    pub impairments: Arc<Impairments>,
+    pub last_removal: Arc<LastRemoval>,
     pub settings: Settings,
     pub replicas: RwLock<BTreeMap<PartitionId, Arc<Replica>>>,
     pub contributors: Contributors,
@@ -42,6 +45,31 @@ pub(crate) struct Host {
 }
 
 impl Host {
+    pub fn new(
+        parts: Parts,
+        log: Arc<dyn RaftLog>,
+        client: Arc<CatalogClient>,
+        clock: Arc<ClusterClock>,
+        settings: Settings,
+    ) -> Result<Arc<Host>, DiskError> {
+        Ok(Arc::new(Host {
+            node: client.node,
+            accelerators: Accelerators::new(client.node),
+            last_removal: Arc::new(LastRemoval::load(parts.rows.clone())?),
+            parts,
+            log,
+            client,
+            clock,
+            impairments: Arc::default(),
+            settings,
+            replicas: RwLock::default(),
+            contributors: Contributors::default(),
+            requests: Requests::default(),
+            followed: AtomicU64::new(0),
+            hosting: watch::Sender::new(0),
+        }))
+    }
+
     pub fn replica(&self, partition: PartitionId) -> Option<Arc<Replica>> {
         self.replicas.read().get(&partition).cloned()
     }
@@ -49,6 +77,11 @@ impl Host {
     /// All replicas here.
     pub fn all(&self) -> Vec<Arc<Replica>> {
         self.replicas.read().values().cloned().collect()
+    }
+
+    /// The groups that are led here, the catalog's among them.
+    pub fn led_groups(&self) -> Vec<Group> {
+        self.parts.groups.groups().into_iter().filter(|group| group.leadership().borrow().leads).collect()
     }
 
     /// Has a replica here carry a command out.
@@ -104,7 +137,7 @@ impl Host {
         for replica in self.all() {
             let is_here = |member: Member| member.replica == replica.group().replica();
             if !catalog.member_on(replica.description().id, self.node).is_some_and(is_here) {
-                self.drop_replica(&replica).await?;
+                self.drop_replica(&replica, catalog).await?;
             }
         }
         for partition in catalog.partitions().filter(|partition| partition.id != PartitionId::CATALOG) {
@@ -117,8 +150,9 @@ impl Host {
                         lost.push(member.replica);
                         continue;
                     }
+                    StoredState::Nothing | StoredState::Others if self.last_removal.is_after(catalog) => continue,
                     // The state is of a replica that this one replaces. It is kept until now, as it may be the last copy.
-                    StoredState::Others => remove(&*self.parts.rows, partition)?,
+                    StoredState::Others => self.remove_rows(partition, catalog).await?,
                     StoredState::Own | StoredState::Nothing => {}
                 }
                 self.open(partition, member).await?;
@@ -178,11 +212,18 @@ impl Host {
         );
     }
 
-    async fn drop_replica(&self, replica: &Replica) -> Result<(), ConsensusError> {
+    async fn drop_replica(&self, replica: &Replica, catalog: &Catalog) -> Result<(), ConsensusError> {
         self.replicas.write().remove(&replica.description().id);
         replica.close().await;
-        remove(&*self.parts.rows, replica.description())?;
+        self.remove_rows(replica.description(), catalog).await?;
         self.parts.groups.remove(replica.group().replica()).await
+    }
+
+    /// Removes the rows of a replica that the catalog no longer has here. Durable when it returns.
+    pub async fn remove_rows(&self, partition: &PartitionDescription, catalog: &Catalog) -> Result<(), DiskError> {
+        self.last_removal.note(catalog)?;
+        let (rows, partition) = (self.parts.rows.clone(), partition.clone());
+        self.parts.environment.on_disk("remove a replica", move || remove(&*rows, &partition)).await
     }
 
     /// Stops all replicas; data and logs stay.

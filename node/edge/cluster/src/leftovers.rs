@@ -42,12 +42,15 @@ async fn remove_all(host: &Host) -> Result<(), ConsensusError> {
             && let Some(description) = stator_replica::stored_description(&*host.parts.rows, partition)?
         {
             tracing::info!(%partition, "removing what a partition that is gone has left");
-            stator_replica::remove(&*host.parts.rows, &description)?;
+            host.remove_rows(&description, &catalog).await?;
         }
     }
     let known = known_replicas(&catalog, host);
     for replica in replicas.into_iter().filter(|replica| !known.contains(replica)) {
         tracing::info!(%replica, "removing the log of a replica that is gone");
+        host.last_removal.note(&catalog)?;
+        let rows = host.parts.rows.clone();
+        host.parts.environment.on_disk("flush the rows", move || rows.flush()).await?;
         host.parts.groups.remove(replica).await?;
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Metrics of routing and heartbeats.
 
 use prometheus_client::{
-    metrics::{counter::Counter, gauge::Gauge},
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
 use stator_environment::Register;
@@ -10,6 +10,7 @@ pub(crate) struct Metrics {
     pub forwarded: Counter,
     pub retries: Counter,
     pub nodes_alive: Gauge,
+    pub impaired: Family<[(&'static str, &'static str); 1], Gauge>,
 }
 
 impl Metrics {
@@ -19,6 +20,8 @@ impl Metrics {
             forwarded: registry.metric("commands_forwarded", "Commands sent on to another node"),
             retries: registry.metric("commands_retried", "Attempts of commands after the first"),
             nodes_alive: registry.metric("nodes_alive", "Nodes heard of lately, this one included"),
+            impaired: registry
+                .metric("impaired", "1 while this node's disk is stalled or nearly full, or its clock is wrong"),
         }
     }
 }

@@ -3,39 +3,35 @@
 use crate::{
     accelerators::Accelerators,
     catalog::{CatalogClient, Copy, Watching},
-    contributors::Contributors,
+    clock::ClusterClock,
     error::{ChangeError, ClusterError},
     forward::ForwardHandler,
     heartbeat::Heartbeats,
     host::Host,
+    impairments::Impairments,
     leftovers::remove_leftovers,
     lending::Lending,
+    members::hand_over_to_any,
     metrics::Metrics,
     reporting::CatalogHandler,
-    requests::Requests,
     router::Router,
     settings::Settings,
+    watchdog::Watchdog,
 };
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::registry::Registry;
 use stator_catalog::{CatalogRefusal, Change, ClusterIdentity, FIRST_NODE, FIRST_REPLICA, NodeInfo};
-use stator_consensus::{Activity, ConsensusError, Failure, Groups};
+use stator_consensus::{Activity, Failure, Groups};
 use stator_environment::{Environment, Network, RaftLog, Regions, Rows, Service, Task};
-use stator_item::NodeId;
+use stator_item::{NodeId, PartitionId};
 use stator_replica::Meters;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::AtomicU64},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// How long making a new cluster may take.
 const BEGIN_MAX: Duration = Duration::from_secs(60);
 /// How often a node logs that it still waits for its cluster to accept its start.
 const BEGIN_TELL_EVERY: Duration = Duration::from_secs(10);
-/// How long the transfer of one leadership may take when the node stops.
-const HAND_OVER_MAX: Duration = Duration::from_secs(2);
 
 /// The parts that a node is given.
 pub struct NodeParts {
@@ -46,6 +42,7 @@ pub struct NodeParts {
     pub founder: Option<ClusterIdentity>,
     /// Nodes to ask while the catalog is not known here. The network knows their addresses.
     pub contacts: Vec<NodeId>,
+    /// The machine's. Whatever works with the node takes [`Node::environment`] instead, whose wall clock is the cluster's.
     pub environment: Environment,
     pub network: Arc<dyn Network>,
     /// The way to linked clusters.
@@ -66,6 +63,7 @@ pub struct Node {
     pub(crate) router: Arc<Router>,
     pub(crate) heartbeats: Arc<Heartbeats>,
     pub accelerators: Arc<Accelerators>,
+    pub impairments: Arc<Impairments>,
     pub(crate) regions: Arc<dyn Regions>,
     tasks: Mutex<Vec<Task>>,
 }
@@ -75,6 +73,8 @@ impl Node {
     pub async fn start(parts: NodeParts, registry: &mut Registry) -> Result<Arc<Node>, ClusterError> {
         let NodeParts { node, start, founder, contacts, environment, network, rows, log, settings, .. } = parts;
         let (failure, regions) = (parts.failure, parts.regions);
+        let clock = ClusterClock::new(environment.clock);
+        let environment = Environment { clock: clock.clone(), ..environment };
         let metrics = Arc::new(Metrics::new(registry));
         let groups =
             Groups::new(parts.consensus_settings, node, environment.clone(), network.clone(), log.clone(), registry);
@@ -94,24 +94,12 @@ impl Node {
             environment: environment.clone(),
             meters: Meters::new(parts.replica_settings.throttling, replica_metrics.clone()),
             flushes: Arc::default(),
+            request_tokens: Arc::default(),
             settings: parts.replica_settings,
             metrics: replica_metrics,
             failure: failure.clone(),
         };
-        let accelerators = Accelerators::new(node);
-        let host = Arc::new(Host {
-            node,
-            accelerators: accelerators.clone(),
-            parts: replica_parts,
-            log: log.clone(),
-            client: client.clone(),
-            settings: settings.clone(),
-            replicas: RwLock::new(BTreeMap::new()),
-            contributors: Contributors::default(),
-            requests: Requests::default(),
-            followed: AtomicU64::new(0),
-            hosting: watch::Sender::new(0),
-        });
+        let host = Host::new(replica_parts, log.clone(), client.clone(), clock, settings)?;
         let router = Arc::new(Router {
             host: host.clone(),
             client: client.clone(),
@@ -119,14 +107,25 @@ impl Node {
             leaders: RwLock::new(BTreeMap::new()),
         });
         network.serve(Service::Catalog, Arc::new(CatalogHandler { client: client.clone(), host: host.clone() }));
-        network.serve(Service::Forward, Arc::new(ForwardHandler { host: host.clone() }));
-        let watching = Watching { client: client.clone(), groups: groups.clone(), rows, log, failure };
+        network.serve(Service::Forward, Arc::new(ForwardHandler::new(host.clone())));
+        let last_removal = host.last_removal.clone();
+        let watching = Watching { client: client.clone(), groups, rows, log, last_removal, failure };
         watching.begin().await?;
-        let heartbeats = Arc::new(Heartbeats::new((client.clone(), accelerators.clone()), groups, metrics, settings));
-        let node =
-            Arc::new(Node { client, host, router, heartbeats, accelerators, regions, tasks: Mutex::new(Vec::new()) });
+        let heartbeats = Arc::new(Heartbeats::new(host.clone(), metrics));
+        let (accelerators, impairments) = (host.accelerators.clone(), host.impairments.clone());
+        let node = Arc::new(Node {
+            client,
+            host,
+            router,
+            heartbeats,
+            accelerators,
+            impairments,
+            regions,
+            tasks: Mutex::default(),
+        });
         node.spawn_all(watching);
         node.begin(start, founder).await?;
+        node.heartbeats.compare_clocks().await;
         Ok(node)
     }
 
@@ -136,6 +135,8 @@ impl Node {
         self.run("replicas", self.host.clone().run());
         self.run("leftovers", remove_leftovers(self.host.clone()));
         self.run("heartbeats", self.heartbeats.clone().run());
+        let (host, heartbeats, metrics) = (self.host.clone(), self.heartbeats.clone(), self.router.metrics.clone());
+        self.run("watchdog", Watchdog { host, heartbeats, metrics }.run());
         self.run("lending", Lending { router: self.router.clone() }.run());
     }
 
@@ -182,30 +183,15 @@ impl Node {
             task.stop();
         }
         let alive = self.heartbeats.alive();
-        let groups = self.host.all().into_iter().map(|replica| replica.group().clone());
         let catalog = self.client.replica().map(|replica| replica.group);
         // Quiescent groups are left out: waking thousands of them would take too long. They elect a leader when a client needs them.
-        let awake = groups.filter(|group| group.activity() == Activity::Active);
-        let groups = awake.chain(catalog.clone()).filter(|group| group.leadership().borrow().leads);
-        let hand_overs = groups.map(|group| {
-            let alive = &alive;
-            async move { hand_over_to_any(&group, self.client.node, alive).await }
-        });
-        futures::future::join_all(hand_overs).await;
+        let mut led = self.host.led_groups();
+        led.retain(|group| group.activity() == Activity::Active || group.partition() == PartitionId::CATALOG);
+        futures::future::join_all(led.into_iter().map(|group| hand_over_to_any(group, &alive))).await;
         self.host.close().await;
         if let Some(group) = catalog {
             group.close().await;
         }
-    }
-}
-
-/// Transfers a group's leadership to any other live voter. A single voter keeps it.
-async fn hand_over_to_any(group: &stator_consensus::Group, from: NodeId, alive: &BTreeSet<NodeId>) {
-    let voters = group.members().voters;
-    let Some((replica, _)) = voters.into_iter().find(|(_, node)| *node != from && alive.contains(node)) else { return };
-    match group.transfer(replica, HAND_OVER_MAX).await {
-        Ok(()) | Err(ConsensusError::NotLeader { .. }) => {}
-        Err(error) => tracing::warn!(partition = %group.partition(), %error, "leadership could not be handed over"),
     }
 }
 

@@ -19,8 +19,15 @@ use std::{
 /// How long a node may take for an answer from memory.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
+/// The answers of those nodes that give one.
+pub(crate) async fn ask_all(node: &Node, nodes: BTreeSet<NodeId>, question: &Message) -> BTreeMap<NodeId, Answer> {
+    let asked =
+        nodes.into_iter().map(|other| async move { Some((other, node.ask(other, question, ANSWER_MAX).await?)) });
+    futures::future::join_all(asked).await.into_iter().flatten().collect()
+}
+
 impl Node {
-    async fn ask(&self, node: NodeId, question: &Message, within: Duration) -> Option<Answer> {
+    pub(crate) async fn ask(&self, node: NodeId, question: &Message, within: Duration) -> Option<Answer> {
         let reply = self.client.network.call(node, Service::Catalog, encode(question), within).await;
         decode(&reply.ok()?)
     }
@@ -97,7 +104,13 @@ impl Node {
         let planned = catalog.plan(partition).map(|plan| plan.members.as_slice()).unwrap_or_default();
         let nodes: BTreeSet<NodeId> = description.members.iter().chain(planned).map(|member| member.node).collect();
         for node in nodes {
-            match self.ask(node, message, within).await {
+            // A node that is cut off never answers, and the next one may lead by now.
+            let answer = tokio::select! {
+                biased;
+                () = self.heartbeats.death_of(node) => None,
+                answer = self.ask(node, message, within) => answer,
+            };
+            match answer {
                 Some(Answer::NotLeader { .. }) | None => {}
                 Some(answer @ Answer::Done) => return answer,
                 Some(answer) => last = answer,

@@ -1,9 +1,11 @@
 //! Answers other nodes' questions (`Service::Catalog`), and tells what runs here.
 
 use crate::{
-    catalog::{ACCELERATOR_FORMAT, Answer, CatalogClient, Message, ReplicaReport, Report, WAIT_MAX, decode, encode},
+    catalog::{Answer, CatalogClient, Message, ReplicaReport, Report, WAIT_MAX, decode, encode},
+    heartbeat,
     host::Host,
-    members::{change_members, hand_over},
+    members::{self, change_members, hand_over},
+    recovery,
 };
 use bytes::Bytes;
 use stator_consensus::{Activity, Digest, Group, StateMachine};
@@ -40,14 +42,14 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
             let catalog = client.copy.catalog();
             Answer::Catalog((catalog.revision() > newer_than).then(|| catalog.encode()))
         }
-        Message::Heartbeat => {
-            let wall_ms = host.parts.environment.clock.wall_ms();
-            let revision = client.copy.revision();
-            match host.accelerators.own().filter(|_| client.copy.catalog().format() >= ACCELERATOR_FORMAT) {
-                Some(address) => Answer::Accelerates { revision, wall_ms, address },
-                None => Answer::Alive { revision, wall_ms },
-            }
+        Message::Heartbeat => heartbeat::answer(host),
+        Message::Survey => {
+            recovery::survey(host).map_or_else(|error| Answer::Failed(error.to_string()), Answer::Survey)
         }
+        Message::RestartAlone { replica } => match host.parts.groups.group(replica) {
+            Some(group) => members::answer(group.restart_alone().await),
+            None => Answer::Failed(format!("replica {replica} is not open")),
+        },
         Message::Report => Answer::Report(report(client, host)),
         Message::Insights { table_id } => Answer::Insights(host.insights(table_id)),
         Message::Leading => Answer::Leading(leading(client, host)),

@@ -4,6 +4,7 @@
 
 use crate::{
     catalog::CatalogClient,
+    clock::TOLERANCE_MS,
     door::{Consistency, Deadline, Door},
     forward::{Forwarded, forward},
     host::Host,
@@ -11,7 +12,8 @@ use crate::{
 };
 use parking_lot::RwLock;
 use stator_catalog::{
-    CapacityKind, PartitionDescription, TableDescription, TableStatus, TokenRange, global_table::served_table,
+    CapacityKind, PartitionDescription, SystemTable, TableDescription, TableStatus, TokenRange,
+    global_table::served_table,
 };
 use stator_consensus::Leadership;
 use stator_environment::BoxFuture;
@@ -36,6 +38,8 @@ pub(crate) struct Router {
 pub(crate) struct Attempts {
     id: CommandId,
     birth: Timestamp,
+    /// Whether the birth may be replaced. That of a transaction may not, and any other only once.
+    may_be_born_again: bool,
     /// Whether an earlier attempt may have had its effect.
     latest: Attempt,
     consistency: Consistency,
@@ -98,6 +102,7 @@ impl Router {
             // Reads need no id, as partitions remember only writes.
             id: if command.is_write() { CommandId(environment.random.next_u128()) } else { CommandId::default() },
             birth: birth.unwrap_or_else(own),
+            may_be_born_again: birth.is_none(),
             latest: Attempt::First,
             consistency,
             deadline,
@@ -115,6 +120,9 @@ impl Router {
         loop {
             let partition = self.partition(table, token, attempts.deadline).await;
             let partition = partition.map_err(|refusal| attempts.told(&command, refusal))?;
+            if attempts.latest == Attempt::First {
+                self.check_room(&partition, &command)?;
+            }
             let node = self.choose(&partition, &attempts);
             let outcome = self.attempt(&partition, node, &command, &attempts).await;
             let Err(refusal) = outcome else {
@@ -136,12 +144,33 @@ impl Router {
                 }
                 // These refusals mean that nothing was done, which is wrong if an earlier attempt had its effect. So tries again.
                 Refusal::Overloaded | Refusal::Throttled(_) if attempts.latest == Attempt::Repeated => {}
+                // No attempt had an effect, so the command is not old: the leader has forgotten ids that are younger than the difference
+                // between two clocks. No node's clock shows more than the new birth.
+                Refusal::TooOld if attempts.latest == Attempt::First && attempts.may_be_born_again => {
+                    attempts.birth.wall_ms = self.client.environment.clock.wall_ms() + 2 * TOLERANCE_MS;
+                    attempts.may_be_born_again = false;
+                }
                 decided => return Err(attempts.told(&command, decided)),
             }
             attempts.tries += 1;
             self.metrics.retries.inc();
             self.pause(&attempts).await?;
         }
+    }
+
+    /// Refuses new data that disks have no room for. Request tokens pass, as transactions that delete need them, too.
+    fn check_room(&self, partition: &PartitionDescription, command: &Command) -> Result<(), Refusal> {
+        let is_token = || {
+            let catalog = self.client.copy.catalog();
+            catalog.system_table(SystemTable::RequestTokens).is_some_and(|tokens| tokens.id == partition.table)
+        };
+        if command.adds_data()
+            && let Some(node) = self.host.impairments.full_disk(self.host.node, &partition.members)
+            && !is_token()
+        {
+            return Err(Refusal::DiskFull(node));
+        }
+        Ok(())
     }
 
     /// Waits before the next attempt. The first redirection to a leader costs no wait; after that waits grow.

@@ -53,7 +53,7 @@ pub fn check_log(
                 }
             }
             // The replica waits for a snapshot; nothing more can be said.
-            Ok(PurgeMark::Installing) => return Ok(checked),
+            Ok(PurgeMark::Installing(_) | PurgeMark::InstallingUnplaced) => return Ok(checked),
             Err(error) => checked.findings.push(error.to_string()),
         }
     }

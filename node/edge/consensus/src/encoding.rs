@@ -63,8 +63,11 @@ impl VoteRecord {
 pub(crate) enum PurgeMark {
     /// The entries up to here are in the state.
     Applied(LogPosition),
-    /// A snapshot is being installed: neither log nor state can be used before one is complete.
-    Installing,
+    /// `Installing`, as cluster format 2 wrote it. Without a position the replica cannot vote.
+    InstallingUnplaced,
+    /// A snapshot is being installed: neither log nor state can be used before one is complete. The replica votes as if its log ended at
+    /// the position, which is at or after every entry that it has acknowledged.
+    Installing(LogPosition),
 }
 
 pub(crate) fn encode_entry(entry: &Entry) -> Bytes {

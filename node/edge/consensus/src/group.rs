@@ -74,6 +74,9 @@ impl Group {
             ConsensusError::NotLeader { leader } => ProposeError::NotLeader { leader },
             _ => ProposeError::Stopped,
         })?;
+        if replica.node.unsynced.is_full() {
+            return Err(ProposeError::Overloaded);
+        }
         let Ok(room) = replica.room.clone().try_acquire_owned() else {
             return Err(ProposeError::Overloaded);
         };
@@ -202,6 +205,20 @@ impl Group {
     /// searched for it. Meanwhile its state may be old.
     pub fn knows_leader(&self) -> bool {
         !self.0.leader_search.is_needed()
+    }
+
+    /// Whether this replica has applied what its leader had committed shortly before it was last heard. A leader has, once it has applied
+    /// an entry of its own term.
+    pub fn has_caught_up(&self) -> bool {
+        let leadership = *self.0.leadership.borrow();
+        self.0.look(applied_of).flatten().is_some_and(|applied| {
+            leadership.leads && applied.term == leadership.term || self.0.catch_up.lock().is_done(applied.index)
+        })
+    }
+
+    /// Whether this replica sends a snapshot. Another leader would have to begin it again.
+    pub fn is_sending_snapshot(&self) -> bool {
+        self.0.outgoing.is_sending(self.0.node.now())
     }
 
     /// A client needs this group: a replica that does not know its leader searches for it at once.

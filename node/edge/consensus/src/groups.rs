@@ -2,6 +2,7 @@
 
 use crate::{
     ConsensusError, Failure, Group, Settings, StateMachine, leader_search,
+    log_store::durably,
     metrics::Metrics,
     node::Node,
     receive::RaftMessages,
@@ -10,13 +11,13 @@ use crate::{
     tend,
 };
 use prometheus_client::registry::Registry;
-use stator_environment::{DiskError, Environment, Network, RaftLog, Service};
+use stator_environment::{Environment, Network, RaftLog, Service};
 use stator_item::{NodeId, PartitionId, ReplicaId};
-use std::sync::Arc;
-use tokio::sync::{oneshot, watch};
+use std::sync::{Arc, atomic::Ordering};
+use tokio::sync::watch;
 
 /// The replicas that run on this node. Dropping it ends them all without closing them, as a crash would.
-pub struct Groups(Arc<Node>);
+pub struct Groups(pub(crate) Arc<Node>);
 
 impl Groups {
     /// Serves `Raft` and `Snapshot` on `network`. `settings` must pass [`Settings::check`]. To be called inside a tokio runtime.
@@ -81,10 +82,17 @@ impl Groups {
         if self.0.replica(replica).is_some() {
             return Err(ConsensusError::Refused(format!("replica {replica} is still open")));
         }
-        let (sender, receiver) = oneshot::channel();
-        self.0.log.remove(replica, Box::new(move |result| drop(sender.send(result))));
-        let stopped = DiskError::Failed { action: "forget a replica", reason: "the log has stopped".to_owned() };
-        Ok(receiver.await.unwrap_or(Err(stopped))?)
+        Ok(durably(|done| self.0.log.remove(replica, done)).await?)
+    }
+
+    /// Whether a write of the log has waited for the disk for too long.
+    pub fn is_stalled(&self) -> bool {
+        self.0.unsynced.is_stalled()
+    }
+
+    /// While space is short, logs keep nothing for followers that are behind.
+    pub fn set_short_of_space(&self, is_short: bool) {
+        self.0.is_short_of_space.store(is_short, Ordering::Relaxed);
     }
 
     /// The heartbeat between nodes says that `node` is dead. Replicas here whose quiescent group it leads search for another leader, a few

@@ -2,6 +2,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+mod catch_up;
 mod check;
 mod check_quorum;
 mod commit_notices;
@@ -21,6 +22,7 @@ mod node;
 mod quiescence;
 mod raft_types;
 mod receive;
+mod recovery;
 mod replica;
 mod runtime;
 mod settings;
@@ -29,6 +31,7 @@ mod state;
 pub mod state_machine;
 mod status;
 mod tend;
+mod unsynced;
 mod wire;
 
 pub use check::{CheckedLog, check_log};

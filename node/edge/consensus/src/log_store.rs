@@ -4,13 +4,14 @@ use crate::{
     LogPosition,
     encoding::{PurgeMark, VoteRecord, decode_entry, encode, encode_entry, entry_term},
     raft_types::{Entry, RaftLogId, RaftVote, Types, log_id, position},
+    unsynced::Unsynced,
 };
 use futures::{Stream, StreamExt, stream};
 use openraft::{
     OptionalSend, RaftLogReader,
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
-use stator_environment::{DiskError, RaftLog};
+use stator_environment::{DiskError, Done, RaftLog};
 use stator_format::{FormatError, decode};
 use stator_item::ReplicaId;
 use std::{
@@ -24,6 +25,7 @@ use tokio::sync::oneshot;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     pub(crate) log: Arc<dyn RaftLog>,
+    pub(crate) unsynced: Arc<Unsynced>,
     pub(crate) replica: ReplicaId,
     /// Entries are read in pieces of about this size.
     pub(crate) read_bytes_max: usize,
@@ -34,6 +36,12 @@ pub(crate) struct LogSummary {
     pub(crate) vote: Option<VoteRecord>,
     pub(crate) purged: Option<(u64, PurgeMark)>,
     pub(crate) last: Option<u64>,
+}
+
+impl LogSummary {
+    pub(crate) fn is_installing(&self) -> bool {
+        matches!(self.purged, Some((_, PurgeMark::Installing(_) | PurgeMark::InstallingUnplaced)))
+    }
 }
 
 pub(crate) fn io_error(error: DiskError) -> io::Error {
@@ -72,32 +80,54 @@ impl LogStore {
     /// Begins the log anew behind `applied`.
     pub(crate) fn begin_behind(&self, applied: LogPosition) {
         self.log.truncate_after(self.replica, applied.index);
+        self.purge_applied(applied);
+    }
+
+    /// Drops the entries that the state has. This also ends the installation of a snapshot.
+    pub(crate) fn purge_applied(&self, applied: LogPosition) {
         self.log.purge(self.replica, applied.index, encode(&PurgeMark::Applied(applied)));
     }
 
-    /// Marks log and state as unusable until a snapshot is complete. Drops the entries up to `index`.
-    pub(crate) fn begin_install(&self, index: u64) {
+    /// Marks log and state as unusable until a snapshot is complete, and drops all entries.
+    pub(crate) fn begin_install(&self, snapshot: LogPosition) -> Result<(), DiskError> {
+        let purged = self.summary()?.purged;
+        let acknowledged = match purged {
+            Some((_, PurgeMark::Installing(position))) => Some(position),
+            _ => self.last()?,
+        };
+        let (index, end) = (purged.map_or(0, |(index, _)| index), snapshot.max(acknowledged.unwrap_or_default()));
+        // The mark comes first, so that no crash leaves a shorter log without it.
+        self.log.purge(self.replica, index, encode(&PurgeMark::Installing(end)));
         self.log.truncate_after(self.replica, index);
-        self.log.purge(self.replica, index, encode(&PurgeMark::Installing));
+        Ok(())
     }
 
     /// When it returns, the vote and all earlier writes are durable.
     pub(crate) async fn save_vote_record(&self, vote: VoteRecord) -> Result<(), DiskError> {
-        let (sender, receiver) = oneshot::channel();
-        let done = Box::new(move |result| drop(sender.send(result)));
-        self.log.save_vote(self.replica, encode(&vote), done);
-        receiver.await.unwrap_or_else(|_| Err(log_stopped()))
+        durably(|done| self.log.save_vote(self.replica, encode(&vote), self.unsynced.count(0, done))).await
     }
 
-    fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, io::Error> {
-        let entries = self.log.read(self.replica, start, end, bytes_max).map_err(io_error)?;
-        entries.iter().map(|(index, bytes)| decode_entry(*index, bytes).map_err(io::Error::other)).collect()
+    /// Appends entries while no core runs.
+    pub(crate) async fn append_durably(&self, entries: Vec<Entry>) -> Result<(), DiskError> {
+        durably(|done| self.write(entries, done)).await
     }
 
-    fn read_all(&self, mut start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+    fn write(&self, entries: impl IntoIterator<Item = Entry>, done: Done) {
+        let entries: Vec<_> = entries.into_iter().map(|entry| (entry.log_id.index, encode_entry(&entry))).collect();
+        let bytes = entries.iter().map(|(_, entry)| entry.len()).sum();
+        self.log.append(self.replica, entries, self.unsynced.count(bytes, done));
+    }
+
+    /// Entries from `start` to before `end`, as many as one message takes.
+    pub(crate) fn read(&self, start: u64, end: u64) -> Result<Vec<Entry>, DiskError> {
+        let entries = self.log.read(self.replica, start, end, self.read_bytes_max)?;
+        entries.iter().map(|(index, bytes)| decode_entry(*index, bytes).map_err(damaged)).collect()
+    }
+
+    pub(crate) fn read_all(&self, mut start: u64, end: u64) -> Result<Vec<Entry>, DiskError> {
         let mut all = Vec::new();
         while start < end {
-            let entries = self.read(start, end, self.read_bytes_max)?;
+            let entries = self.read(start, end)?;
             let Some(last) = entries.last() else { break };
             start = last.log_id.index + 1;
             all.extend(entries);
@@ -120,8 +150,12 @@ impl LogStore {
     }
 }
 
-fn log_stopped() -> DiskError {
-    DiskError::Failed { action: "write the raft log", reason: "the log has stopped".to_owned() }
+/// Makes a call of the log, and waits until it is durable.
+pub(crate) async fn durably(call: impl FnOnce(Done)) -> Result<(), DiskError> {
+    let (sender, receiver) = oneshot::channel();
+    call(Box::new(move |result| drop(sender.send(result))));
+    let stopped = || DiskError::Failed { action: "write the raft log", reason: "the log has stopped".to_owned() };
+    receiver.await.unwrap_or_else(|_| Err(stopped()))
 }
 
 fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
@@ -148,7 +182,7 @@ impl RaftLogReader<Types> for LogStore {
         let store = self.clone();
         let pieces = stream::unfold(Some(start), move |next| {
             let piece = next.filter(|start| *start < end).map(|start| {
-                let read = store.read(start, end, store.read_bytes_max);
+                let read = store.read(start, end).map_err(io_error);
                 let next = match read.as_deref() {
                     Ok([.., last]) => Some(last.log_id.index + 1),
                     _ => None,
@@ -168,11 +202,11 @@ impl RaftLogReader<Types> for LogStore {
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
         let (start, end) = bounds(range);
-        self.read_all(start, end)
+        self.read_all(start, end).map_err(io_error)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read(start, end, self.read_bytes_max)
+        self.read(start, end).map_err(io_error)
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
@@ -205,14 +239,13 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries = entries.into_iter().map(|entry| (entry.log_id.index, encode_entry(&entry))).collect();
         if stator_mutants::is(stator_mutants::Mutant::AcknowledgeBeforeSync) {
             callback.io_completed(Ok(()));
-            self.log.append(self.replica, entries, Box::new(drop));
+            self.write(entries, Box::new(drop));
             return Ok(());
         }
         let done = Box::new(move |result: Result<(), DiskError>| callback.io_completed(result.map_err(io_error)));
-        self.log.append(self.replica, entries, done);
+        self.write(entries, done);
         Ok(())
     }
 
@@ -226,7 +259,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn purge(&mut self, upto: RaftLogId) -> Result<(), io::Error> {
-        self.log.purge(self.replica, upto.index, encode(&PurgeMark::Applied(position(&upto))));
+        self.purge_applied(position(&upto));
         Ok(())
     }
 }

@@ -1,13 +1,19 @@
 //! What all replicas of a node share.
 
 use crate::{
-    Failure, Settings, heartbeats::Lanes, leader_search::SearchQueue, metrics::Metrics, replica::Replica, runtime,
+    Failure, Settings, heartbeats::Lanes, leader_search::SearchQueue, log_store::LogStore, metrics::Metrics,
+    replica::Replica, runtime, unsynced::Unsynced,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_environment::{BoxFuture, Environment, Network, NetworkError, RaftLog, Service};
 use stator_item::{NodeId, ReplicaId};
-use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 use tokio::sync::watch;
 
 pub(crate) struct Node {
@@ -16,6 +22,8 @@ pub(crate) struct Node {
     pub(crate) environment: Arc<Environment>,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) log: Arc<dyn RaftLog>,
+    pub(crate) unsynced: Arc<Unsynced>,
+    pub(crate) is_short_of_space: AtomicBool,
     pub(crate) metrics: Metrics,
     pub(crate) heartbeats: Lanes,
     pub(crate) searches: SearchQueue,
@@ -35,6 +43,8 @@ impl Node {
         metrics: Metrics,
     ) -> Arc<Node> {
         Arc::new(Node {
+            unsynced: Unsynced::new(environment.clock.clone(), &settings),
+            is_short_of_space: AtomicBool::new(false),
             settings,
             id,
             environment: Arc::new(environment),
@@ -51,6 +61,11 @@ impl Node {
 
     pub(crate) fn replica(&self, replica: ReplicaId) -> Option<Arc<Replica>> {
         self.replicas.lock().get(&replica).cloned()
+    }
+
+    pub(crate) fn log_of(&self, replica: ReplicaId) -> LogStore {
+        let (log, unsynced) = (self.log.clone(), self.unsynced.clone());
+        LogStore { log, unsynced, replica, read_bytes_max: self.settings.append_bytes_max }
     }
 
     /// All replicas, in order of their ids.

@@ -102,7 +102,8 @@ pub(crate) fn start_quiescent(replica: &Replica) {
 pub(crate) fn wake(replica: &Replica, running: &Running) {
     replica.quiescence.used(replica.node.now());
     set(replica, false);
-    running.raft.runtime_config().tick(true);
+    // The replica may have dropped the caller's core meanwhile, and started another.
+    replica.running().as_ref().unwrap_or(running).raft.runtime_config().tick(true);
 }
 
 /// Takes a replica that is being closed out of the metrics and the searches.
@@ -140,6 +141,7 @@ pub(crate) fn quiesce(replica: &Replica, running: &Running, vote: VoteRecord, la
         return Response::Active;
     }
     let now = replica.node.now();
+    replica.catch_up.lock().hear(last.index, last.index, now);
     replica.quiescence.last.lock().quiesced = Some(QuiescedAt { at: now, core_unused_from: now, vote, position: last });
     set(replica, true);
     leader_search::found_leader(replica);
@@ -235,6 +237,11 @@ pub(crate) async fn tend(replicas: Vec<Arc<Replica>>) {
     stream::iter(replicas.clone()).map(quiesce_group).buffer_unordered(TOGETHER).collect::<()>().await;
     for replica in replicas.iter().filter(|replica| may_be_dormant(replica)) {
         replica.drop_core().await;
+    }
+    // A replica that was woken while it dropped its core must tick, or it would not notice its leader's death.
+    for replica in replicas.iter().filter(|replica| !replica.quiescence.is_quiescent() && replica.is_dormant()) {
+        // A core that cannot be started stops the node.
+        _ = replica.ensure_core().await;
     }
 }
 

@@ -1,14 +1,14 @@
 //! Answers the messages of other replicas.
 
 use crate::{
-    LogPosition,
+    Leadership, LogPosition,
     encoding::{VoteRecord, encode},
     heartbeats, leader_search,
     node::Node,
     quiescence::{self, AppendHeader},
     raft_types::{log_id, position},
     replica::{Replica, Running},
-    runtime,
+    runtime, snapshot,
     wire::{Request, RequestBody, Response, decode_entries, decode_request},
 };
 use bytes::Bytes;
@@ -24,24 +24,24 @@ use std::{
 pub(crate) struct RaftMessages(pub(crate) Weak<Node>);
 
 impl Handler for RaftMessages {
-    fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    fn handle(&self, from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let Some(node) = self.0.upgrade() else {
             return Box::pin(std::future::ready(Err("the node is closing".to_owned())));
         };
         Box::pin(runtime::scope(node.environment.clone(), async move {
             match heartbeats::split(body.clone()) {
-                Some(messages) => Ok(answer_together(&node, messages).await),
-                None => Ok(encode(&answer(&node, body).await?)),
+                Some(messages) => Ok(answer_together(&node, from, messages).await),
+                None => Ok(encode(&answer(&node, from, body).await?)),
             }
         }))
     }
 }
 
 /// Answers heartbeats that came in one message. A slow replica gets no answer, so that it does not delay those of the others.
-async fn answer_together(node: &Node, messages: Vec<Bytes>) -> Bytes {
+async fn answer_together(node: &Node, from: NodeId, messages: Vec<Bytes>) -> Bytes {
     let timeout = Duration::from_millis(node.settings.heartbeat_ms / 2);
     let answers = messages.into_iter().map(|message| async {
-        match node.environment.timeout(timeout, answer(node, message)).await {
+        match node.environment.timeout(timeout, answer(node, from, message)).await {
             Some(Ok(response)) => encode(&response),
             Some(Err(_)) | None => Bytes::new(),
         }
@@ -49,13 +49,13 @@ async fn answer_together(node: &Node, messages: Vec<Bytes>) -> Bytes {
     heartbeats::join(&join_all(answers).await)
 }
 
-async fn answer(node: &Node, body: Bytes) -> Result<Response, String> {
+async fn answer(node: &Node, from: NodeId, body: Bytes) -> Result<Response, String> {
     let (request, rest) = decode_request(&body).map_err(|error| error.to_string())?;
     let Some(replica) = node.replica(ReplicaId(request.to)) else {
         return Err(format!("replica {} is not open here", request.to));
     };
     if replica.is_installing() {
-        return answer_installing(&replica, &request);
+        return snapshot::answer_installing(&replica, &request).await;
     }
     if let RequestBody::Inquire { last } = request.body {
         // A dormant replica leads nothing, and needs no core to say so.
@@ -64,7 +64,36 @@ async fn answer(node: &Node, body: Bytes) -> Result<Response, String> {
         return Ok(answer.unwrap_or(Response::NotLeading));
     }
     let running = replica.ensure_core().await.map_err(|error| error.to_string())?;
-    answer_running(&replica, &running, request, rest).await
+    if let RequestBody::Append { committed, entries_count, .. } = request.body {
+        let is_stalled = node.unsynced.is_stalled();
+        hear_leader(&replica, (request.vote, from), committed, is_stalled);
+        if entries_count > 0 && (is_stalled || node.unsynced.is_full()) {
+            return Err("too much waits for the disk".to_owned());
+        }
+    }
+    // A core that waits for the disk answers nothing, and messages that wait for it take the room of others.
+    let answer = answer_running(&replica, &running, request, rest);
+    let answer = node.environment.timeout(2 * node.settings.message_deadline(), answer).await;
+    answer.unwrap_or_else(|| Err("the replica did not answer in time".to_owned()))
+}
+
+/// Notes what an append says of its leader, without waiting for the core.
+fn hear_leader(
+    replica: &Replica,
+    (vote, from): (VoteRecord, NodeId),
+    committed: Option<LogPosition>,
+    is_stalled: bool,
+) {
+    let known_term = replica.leadership.borrow().term;
+    // A new leader does not know how much is committed before an entry of its own term is.
+    if let Some(committed) = committed.filter(|committed| committed.term == vote.term && vote.term >= known_term) {
+        let applied = replica.applied_index();
+        replica.catch_up.lock().hear(committed.index, applied, replica.node.now());
+    }
+    // The core tells of a new leader only when it has saved the vote. Until then commands would go to the former one.
+    if is_stalled && vote.term > known_term {
+        replica.publish(Leadership { term: vote.term, leader: Some((ReplicaId(vote.candidate), from)), leads: false });
+    }
 }
 
 async fn answer_running(
@@ -148,29 +177,6 @@ fn voted(response: VoteResponse<crate::raft_types::Types>) -> Response {
     Response::Voted { vote: VoteRecord::of(&response.vote), granted: response.vote_granted, last }
 }
 
-fn refuse_early_votes(replica: &Replica) -> Result<(), String> {
+pub(crate) fn refuse_early_votes(replica: &Replica) -> Result<(), String> {
     if replica.may_vote() { Ok(()) } else { Err("the replica has just started and does not vote yet".to_owned()) }
-}
-
-/// Answers for a replica whose snapshot is incomplete. It has neither state nor log, and does not vote.
-fn answer_installing(replica: &Replica, request: &Request) -> Result<Response, String> {
-    let RequestBody::Append { previous, .. } = request.body else {
-        return Err("the replica is installing a snapshot".to_owned());
-    };
-    if let Some(vote) = replica.log().summary().map_err(|error| error.to_string())?.vote
-        && vote.term > request.vote.term
-    {
-        return Ok(Response::HigherVote(vote));
-    }
-    // The leader that sends the snapshot tries its appends again, so an error does no harm.
-    let busy = || "the replica is installing a snapshot".to_owned();
-    let mut incoming = replica.incoming.try_lock().map_err(|_| busy())?;
-    if incoming.as_ref().is_some_and(|incoming| !incoming.broke_off(request.vote, replica.node.now())) {
-        return Err(busy());
-    }
-    *incoming = None;
-    Ok(match previous {
-        Some(_) => Response::Conflict,
-        None => Response::NeedsSnapshot,
-    })
 }

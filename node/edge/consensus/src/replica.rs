@@ -6,6 +6,7 @@
 
 use crate::{
     CLOCK_RATIO, ConsensusError, Failure, Leadership, LogPosition, StateMachine,
+    catch_up::CatchUp,
     check_quorum::CheckQuorum,
     encoding::PurgeMark,
     leader_search::{self, LeaderSearch},
@@ -15,7 +16,7 @@ use crate::{
     quiescence::{self, Quiescence},
     raft_types::{MembershipRecord, Raft, Types, member, position},
     runtime,
-    snapshot::Incoming,
+    snapshot::{Incoming, Outgoing},
     state::{Gate, State},
 };
 use openraft::{
@@ -38,6 +39,9 @@ use tokio::sync::{Semaphore, watch};
 
 /// Messages that may wait for one core beside proposals, so that proposals never lock out votes and appends.
 const CORE_MESSAGES_MARGIN: u64 = 1_024;
+/// A core sends notifications to itself, too, so their queue must never be full. It takes memory only as it fills, and `tend.rs` keeps
+/// ticks out of it while the core may be waiting for the disk.
+const NOTIFICATIONS_MAX: u64 = 1 << 22;
 
 /// A core that runs, and the metrics that it publishes.
 #[derive(Clone)]
@@ -77,6 +81,8 @@ pub(crate) struct Replica {
     pub(crate) room: Arc<Semaphore>,
     /// The snapshot that is coming in. The lock is also held to start or stop the core.
     pub(crate) incoming: tokio::sync::Mutex<Option<Incoming>>,
+    pub(crate) outgoing: Outgoing,
+    pub(crate) catch_up: Mutex<CatchUp>,
     /// The replica does not vote before this time on the elapsed clock.
     votes_from: Mutex<Duration>,
     /// The last term in which a transfer was tried. A vote for the new leader may be under way for as long as that term lasts, and
@@ -110,6 +116,8 @@ impl Replica {
             leadership: watch::Sender::new(Leadership::default()),
             room: Arc::new(Semaphore::new(node.settings.proposals_max)),
             incoming: tokio::sync::Mutex::new(None),
+            outgoing: Outgoing::default(),
+            catch_up: Mutex::default(),
             votes_from: Mutex::new(now),
             transfer_term: AtomicU64::new(0),
             lent_until_ms: AtomicU64::new(0),
@@ -123,7 +131,7 @@ impl Replica {
     }
 
     pub(crate) fn log(&self) -> LogStore {
-        LogStore { log: self.node.log.clone(), replica: self.id, read_bytes_max: self.node.settings.append_bytes_max }
+        self.node.log_of(self.id)
     }
 
     pub(crate) fn running(&self) -> Option<Running> {
@@ -143,6 +151,10 @@ impl Replica {
             let (running, _) = self.make_core(true).await.inspect_err(|error| self.fail(error.to_string()))?;
             self.run(&running);
             self.quiescence.core_started(self.node.now());
+            // An append may have woken the replica while it dropped its last core.
+            if !self.quiescence.is_quiescent() {
+                quiescence::wake(self, &running);
+            }
             // openraft treats the start of a core like a message of the leader, and would refuse a vote at that very time.
             self.node.environment.sleep(Duration::from_millis(1)).await;
         }
@@ -173,6 +185,15 @@ impl Replica {
     /// For how long the replica still refuses to vote, because of promises that it may have made before its restart.
     pub(crate) fn no_vote_left(&self) -> Duration {
         self.votes_from.lock().saturating_sub(self.node.now())
+    }
+
+    pub(crate) fn begin_no_vote_time(&self) {
+        *self.votes_from.lock() = self.node.now() + self.node.settings.no_vote();
+    }
+
+    /// The index of the last applied entry; 0 without a usable state.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.look(applied_of).flatten().map_or(0, |applied| applied.index)
     }
 
     pub(crate) fn failed(&self) -> Option<Failure> {
@@ -218,7 +239,9 @@ impl Replica {
     pub(crate) async fn start(self: &Arc<Self>) -> Result<(), ConsensusError> {
         let log = self.log();
         let summary = log.summary()?;
-        if let Some((_, PurgeMark::Installing)) = summary.purged {
+        *self.catch_up.lock() = CatchUp::default();
+        if summary.is_installing() {
+            self.begin_no_vote_time();
             self.replace(Core::Installing);
             return Ok(());
         }
@@ -286,7 +309,7 @@ impl Replica {
             running.raft.runtime_config().elect(true);
             return;
         }
-        *self.votes_from.lock() = self.node.now() + self.node.settings.no_vote();
+        self.begin_no_vote_time();
         let (replica, raft) = (self.clone(), running.raft.clone());
         self.node.spawn("raft no-vote time", async move {
             while !replica.may_vote() {
@@ -307,7 +330,7 @@ impl Replica {
             // The log is purged by `tend.rs`, never as a side effect.
             max_in_snapshot_log_to_keep: u64::MAX,
             api_channel_size: Some(settings.proposals_max as u64 + CORE_MESSAGES_MARGIN),
-            notification_channel_size: Some(CORE_MESSAGES_MARGIN),
+            notification_channel_size: Some(NOTIFICATIONS_MAX),
             state_machine_channel_size: Some(CORE_MESSAGES_MARGIN),
             enable_elect,
             enable_tick: false,
@@ -357,7 +380,7 @@ impl Replica {
         }
     }
 
-    fn publish(&self, now: Leadership) {
+    pub(crate) fn publish(&self, now: Leadership) {
         let metrics = &self.node.metrics;
         self.leadership.send_if_modified(|before| {
             if *before == now {

@@ -27,6 +27,12 @@ pub struct Settings {
     pub active_for_searches_max: usize,
     /// The log of all groups on this node, in bytes. Above it, entries that slow followers still need are purged, too: they get a snapshot.
     pub log_bytes_max: u64,
+    /// By how many bytes the log may exceed that for entries that the receivers of snapshots need.
+    pub snapshot_log_bytes_max: u64,
+    /// A disk that has not synced a write of the log for this long is stalled.
+    pub stalled_after_ms: u64,
+    /// Bytes of entries that may wait for the disk, all groups together. Above it no more are taken.
+    pub unsynced_bytes_max: usize,
     /// Applied entries that stay in the log of each group, for followers that are a little behind.
     pub log_entries_kept: u64,
     /// Between two looks at what can be purged, in milliseconds.
@@ -52,6 +58,9 @@ impl Default for Settings {
             dormant_after_ms: Some(60_000),
             active_for_searches_max: 128,
             log_bytes_max: 4 << 30,
+            snapshot_log_bytes_max: 4 << 30,
+            stalled_after_ms: 1_000,
+            unsynced_bytes_max: 64 << 20,
             log_entries_kept: 10_000,
             purge_every_ms: 10_000,
             append_bytes_max: 1 << 20,

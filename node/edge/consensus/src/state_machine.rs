@@ -60,6 +60,11 @@ pub trait SnapshotSource: Send + Sync + 'static {
 
     /// The piece after `cursor` (`None`: the first), of about `bytes_max`, and the next cursor (`None`: it was the last piece).
     fn chunk(&self, cursor: Option<Bytes>, bytes_max: usize) -> Result<(Bytes, Option<Bytes>), DiskError>;
+
+    /// A piece that adds nothing to the state.
+    fn empty_piece(&self) -> Bytes {
+        Bytes::new()
+    }
 }
 
 /// Takes a snapshot's pieces. A durable mark is written first, and a replica with a mark answers no reads, also after a restart, until

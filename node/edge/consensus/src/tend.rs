@@ -8,6 +8,7 @@ use crate::{
     replica::{Replica, Running},
 };
 use openraft::RaftMetrics;
+use stator_mutants::Mutant;
 use std::{
     sync::{Arc, Weak, atomic::Ordering},
     time::Duration,
@@ -19,10 +20,13 @@ const FOLLOWER_LIVE: Duration = Duration::from_secs(30);
 /// How long the core may take to note what is durable.
 const NOTE_DEADLINE: Duration = Duration::from_secs(5);
 
+/// When a write has waited for the disk for this long, followers stop ticking.
+const TICKS_PAUSED_AFTER: Duration = Duration::from_secs(10);
+
 /// Purges logs, until the node is gone.
 pub(crate) async fn purge_all(node: Weak<Node>) {
     while let Some(alive) = node.upgrade() {
-        let over_budget = alive.log.size() > alive.settings.log_bytes_max;
+        let over_budget = is_over(&alive, alive.settings.log_bytes_max);
         for replica in alive.all() {
             if over_budget
                 && holds_log(&replica)
@@ -38,6 +42,19 @@ pub(crate) async fn purge_all(node: Weak<Node>) {
         drop(alive);
         environment.sleep(Duration::from_millis(every)).await;
     }
+}
+
+/// Whether the log of all groups is past a budget. A disk that is nearly full allows none.
+fn is_over(node: &Node, bytes_max: u64) -> bool {
+    node.log.size() > bytes_max || node.is_short_of_space.load(Ordering::Relaxed)
+}
+
+/// The last index that no receiver of a snapshot needs.
+fn limit_of_snapshots(replica: &Replica) -> u64 {
+    let node = &replica.node;
+    let is_kept = !is_over(node, node.settings.log_bytes_max.saturating_add(node.settings.snapshot_log_bytes_max))
+        && !stator_mutants::is(Mutant::PurgeUnderSnapshot);
+    replica.outgoing.needs_after(node.now()).filter(|_| is_kept).unwrap_or(u64::MAX)
 }
 
 /// Whether the replica is dormant and has entries that could be purged.
@@ -57,6 +74,24 @@ pub(crate) async fn quiesce_all(node: Weak<Node>) {
     }
 }
 
+/// Ticks would pile up before a core that waits for a hanging disk, and a follower that cannot save its vote cannot be elected anyway.
+async fn pause_ticks(node: Weak<Node>) {
+    let mut were_paused = false;
+    while let Some(alive) = node.upgrade() {
+        let hangs = alive.unsynced.has_waited(TICKS_PAUSED_AFTER);
+        if std::mem::replace(&mut were_paused, hangs) || hangs {
+            for replica in alive.all().iter().filter(|replica| !replica.quiescence.is_quiescent()) {
+                if let Some(running) = replica.running() {
+                    running.raft.runtime_config().tick(!hangs || replica.leadership.borrow().leads);
+                }
+            }
+        }
+        let environment = alive.environment.clone();
+        drop(alive);
+        environment.sleep(Duration::from_secs(1)).await;
+    }
+}
+
 /// How much of a log to purge.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Pressure {
@@ -70,7 +105,7 @@ enum Pressure {
 /// die.
 async fn purge(replica: &Replica, running: &Running) {
     let settings = &replica.node.settings;
-    let over_budget = replica.node.log.size() > settings.log_bytes_max;
+    let over_budget = is_over(&replica.node, settings.log_bytes_max);
     let wanted = replica.purge_all.swap(false, Ordering::Relaxed);
     let pressure = if over_budget || wanted { Pressure::High } else { Pressure::Usual };
     let now = replica.node.now();
@@ -81,7 +116,7 @@ async fn purge(replica: &Replica, running: &Running) {
         Err(error) => return replica.fail(error.to_string()),
     };
     let kept = if pressure == Pressure::High { 0 } else { settings.log_entries_kept };
-    let upto = limit.min(durable.index.saturating_sub(kept));
+    let upto = limit.min(durable.index.saturating_sub(kept)).min(limit_of_snapshots(replica));
     if upto == 0 || running.look(|metrics| metrics.purged.as_ref().is_some_and(|purged| purged.index >= upto)) {
         return;
     }
@@ -126,5 +161,6 @@ async fn note_durable(running: &Running, durable: LogPosition) -> bool {
 pub(crate) fn start(node: &Arc<Node>) {
     node.spawn("raft log purge", purge_all(Arc::downgrade(node)));
     node.spawn("raft quiescence", quiesce_all(Arc::downgrade(node)));
+    node.spawn("raft ticks", pause_ticks(Arc::downgrade(node)));
     node.spawn("raft leader search", leader_search::run_all(Arc::downgrade(node)));
 }

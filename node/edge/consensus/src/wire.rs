@@ -7,7 +7,7 @@ use crate::{
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
-use stator_format::{FormatError, first_version};
+use stator_format::{FormatError, Record, first_version};
 
 first_version!(
     1,
@@ -95,6 +95,8 @@ pub(crate) enum SnapshotBody {
     Offer { position: LogPosition },
     /// The piece follows the header.
     Piece { transfer: u64, number: u64, place: Place },
+    /// Entries that were written after the snapshot's position. They follow the header, as in an append.
+    Entries { transfer: u64, previous: LogPosition, count: u32 },
 }
 
 /// The place of a piece in its snapshot.
@@ -124,7 +126,7 @@ pub(crate) fn head_is_valid(head: &SnapshotHead) -> bool {
     stator_format::decode::<MembershipRecord>(&head.membership).is_ok_and(|record| record.stored().is_some())
 }
 
-pub(crate) fn encode_append(request: &Request, entries: &[Entry]) -> Bytes {
+pub(crate) fn encode_append(request: &impl Record, entries: &[Entry]) -> Bytes {
     let header = encode(request);
     let encoded: Vec<Bytes> = entries.iter().map(encode_entry).collect();
     let entries_bytes: usize = encoded.iter().map(|entry| 4 + entry.len()).sum();

@@ -122,6 +122,9 @@ pub trait Rows: Send + Sync + 'static {
 
     /// About how many bytes the rows of a range take on disk.
     fn size(&self, family: Family, range: &KeyRange) -> u64;
+
+    /// Whether no more is free on the disk than the reserve that flushes, compaction and deletes need. Call it off the runtime.
+    fn is_nearly_full(&self) -> bool;
 }
 
 /// Called once when the bytes are on disk, or cannot be. From the log's own thread: must not block.

@@ -61,4 +61,15 @@ impl Environment {
         self.tasks.run_blocking(Box::new(move || drop(sender.send(work())))).await;
         done.await.ok()
     }
+
+    /// The same for work that writes: if it does not end, the disk counts as failed.
+    pub async fn on_disk<T: Send + 'static>(
+        &self,
+        action: &'static str,
+        work: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
+    ) -> Result<T, DiskError> {
+        self.blocking(work)
+            .await
+            .unwrap_or_else(|| Err(DiskError::Failed { action, reason: "it was broken off".to_owned() }))
+    }
 }

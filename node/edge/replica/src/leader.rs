@@ -50,8 +50,8 @@ pub(crate) struct Leader {
     proposals: FuturesUnordered<BoxFuture<'static, (Duration, Result<(), ProposeError>)>>,
     /// Commands for the next entry.
     batch: Batch<Waiting>,
-    /// The clock by which remembered ids grow old.
-    age: Age,
+    /// The clock by which remembered ids grow old. It begins when the replica first leads: by then the node has compared its clock.
+    age: Option<Age>,
     /// Commands whose rows are being read from disk. They join the batch afterwards, and do not hold other commands up meanwhile.
     reading_ahead: FuturesUnordered<BoxFuture<'static, Waiting>>,
     /// Commands that came while the group was quiescent, and the call that wakes it: until then the leader cannot propose.
@@ -75,7 +75,6 @@ enum Event {
 impl Leader {
     pub fn new(shared: Arc<Shared>, group: Group, leads: Arc<AtomicBool>, mailbox: mpsc::Receiver<Waiting>) -> Leader {
         let leadership = group.leadership();
-        let age = Age::new(shared.environment.clock.clone());
         Leader {
             shared,
             group,
@@ -86,7 +85,7 @@ impl Leader {
             numbered: (0, EntryNumber(0)),
             proposals: FuturesUnordered::new(),
             batch: Batch::default(),
-            age,
+            age: None,
             reading_ahead: FuturesUnordered::new(),
             waking: None,
             unconfirmed: FuturesUnordered::new(),
@@ -96,11 +95,14 @@ impl Leader {
     /// Runs until every sender of the mailbox is gone.
     pub async fn run(mut self) {
         let mut progress = self.shared.progress.subscribe();
-        // Set only after a command, so that quiet partitions, of which there may be thousands, have no timers.
+        // Set only after a command and for request tokens, so that quiet partitions, of which there may be thousands, have no timers.
         let mut next_mark = None;
         loop {
             let now = self.shared.environment.clock.elapsed();
             self.settle(now);
+            if self.evaluation.is_some() && !self.shared.request_tokens.is_empty() {
+                next_mark.get_or_insert(now + self.shared.settings.mark_every);
+            }
             let takes = self.takes_commands();
             let takes_new = takes && self.reading_ahead.len() < READ_AHEAD_MAX;
             let until_mark = next_mark.map_or(Duration::MAX, |at: Duration| at.saturating_sub(now));
@@ -143,10 +145,7 @@ impl Leader {
                 Event::Woken(woken) => self.on_woken(woken),
                 Event::Mark => {
                     next_mark = None;
-                    // Not worth waking a quiescent group: it remembers no new ids.
-                    if !self.is_quiescent() {
-                        self.raise_mark();
-                    }
+                    self.raise_mark();
                 }
                 Event::Closed => {
                     self.end_evaluation("the replica is closed");
@@ -168,6 +167,7 @@ impl Leader {
         // Entries in flight from the last evaluation could void those of a new one. So the new one begins when all are applied or refused.
         if self.evaluation.is_none() && leadership.leads && begun && self.proposals.is_empty() {
             self.leads.store(true, Ordering::Release);
+            self.age.get_or_insert_with(|| Age::new(self.shared.environment.clock.clone()));
             self.shared.take_notices();
             let state = self.shared.state.read();
             if self.numbered.0 != leadership.term {
@@ -331,11 +331,18 @@ impl Leader {
     /// a clock that was set far forward: nothing could be written until that time has come.
     fn raise_mark(&mut self) {
         let lowest_birth_ms = self.evaluation.as_mut().and_then(Evaluation::take_lowest_birth_ms);
-        let now_ms = self.age.now_ms().min(lowest_birth_ms.unwrap_or(u64::MAX));
+        let now_ms = self.age.as_ref().map_or(0, Age::now_ms).min(lowest_birth_ms.unwrap_or(u64::MAX));
         let (mark_due, requests_due) = {
             let state = self.shared.state.read();
             (state.mark_due(now_ms), state.requests_due(now_ms))
         };
+        // Ids are not worth waking a quiescent group. Request tokens are, as other partitions need their room.
+        if self.is_quiescent() {
+            if requests_due.is_some() && self.waking.is_none() {
+                self.wake();
+            }
+            return;
+        }
         let mark = mark_due.map(|birth_ms| Command::RaiseMark(RaiseMark { birth_ms }));
         let requests = requests_due.map(|before_ms| Command::ForgetRequests(ForgetRequests { before_ms }));
         for command in mark.iter().chain(&requests) {

@@ -15,6 +15,7 @@ mod pass;
 mod read;
 mod replica;
 mod request;
+mod request_tokens;
 mod rows;
 mod settings;
 mod shared;

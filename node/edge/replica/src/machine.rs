@@ -121,6 +121,7 @@ impl Machine {
         }
         self.shared.set_applied(applied);
         self.shared.tell_feeding(&state);
+        self.shared.request_tokens.set(state.requests_count());
         drop(state);
         self.shared.notify(notices, self.leads.load(Ordering::Acquire));
         Ok(())

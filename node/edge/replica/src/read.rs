@@ -1,4 +1,4 @@
-//! Reads: strong ones on the leader, under its lease or after asking a quorum; eventual ones on any replica that knows its leader.
+//! Reads: strong ones on the leader, under its lease or after asking a quorum; eventual ones on any replica that has caught up.
 
 use crate::{
     request::{Consistency, Request},
@@ -21,6 +21,10 @@ async fn read_now(shared: &Arc<Shared>, request: &Request) -> Result<Reply, Refu
         reply = read.unwrap_or_else(|| Ok(unavailable("its rows were not read to the end")));
     }
     reply.unwrap_or_else(|error| {
+        // Rows that were dropped under the read look like damage.
+        if let Some(reason) = shared.unusable() {
+            return unavailable(reason);
+        }
         shared.fail(&error);
         unavailable("its rows cannot be read")
     })
@@ -66,7 +70,7 @@ fn read_viewed(shared: &Shared, request: &Request, reach: Reach) -> Answer {
         }
     };
     let rows = ViewedRows(view.map_err(|error| ReadError::Rows(Box::new(error)))?);
-    // Checked after the view was taken, as the installation of a snapshot may have begun before that.
+    // Checked after the view was taken, as the rows may have been dropped before that, for good or for a snapshot.
     match shared.unusable() {
         Some(reason) => Ok(unavailable(reason)),
         None => request.command.read(&state, &rows),
@@ -123,7 +127,7 @@ pub(crate) async fn strong(
     }
 }
 
-/// Sees some earlier state, of a replica that has caught up once and knows its leader.
+/// Sees some earlier state, of a replica that has caught up and knows its leader.
 pub(crate) async fn eventual(
     shared: &Arc<Shared>,
     group: &Group,
@@ -132,6 +136,9 @@ pub(crate) async fn eventual(
 ) -> Result<Reply, Refusal> {
     if leadership.leader.is_none() || !group.knows_leader() {
         return Err(Refusal::Unavailable("it does not hear its leader".to_owned()));
+    }
+    if !group.has_caught_up() && !stator_mutants::is(Mutant::ReadBeforeCaughtUp) {
+        return unavailable("it has not caught up with its leader");
     }
     read_now(shared, request).await
 }

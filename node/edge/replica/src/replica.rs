@@ -30,7 +30,7 @@ use stator_partition::{
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -54,6 +54,8 @@ pub struct Parts {
     pub meters: Arc<Meters>,
     /// Notified when a replica of this node proposes an entry, so that the others flush their batches, too: one sync serves all.
     pub flushes: Arc<Notify>,
+    /// How many request tokens the replicas hold.
+    pub request_tokens: Arc<AtomicUsize>,
     /// Set to the reason when the node must stop, as rows cannot be read or written any more.
     pub failure: Arc<watch::Sender<Option<String>>>,
 }
@@ -291,6 +293,7 @@ impl Replica {
 
     /// Stops the replica. Waiting commands are answered "try again"; its data and log stay.
     pub async fn close(&self) {
+        self.shared.set_closed();
         drop(self.mailbox.lock().take());
         self.shared.feeding.send_modify(|told| told.closed = true);
         self.group.close().await;

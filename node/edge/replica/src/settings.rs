@@ -19,6 +19,8 @@ pub struct Settings {
     pub settle_max: Duration,
     /// How often a leader looks whether remembered ids can be forgotten.
     pub mark_every: Duration,
+    /// Memory for the request tokens of all replicas of the node. Above it, leaders here throttle transactions that bring a new one.
+    pub request_tokens_bytes_max: usize,
     /// Whether strong reads may rely on the lease. `false`: they always ask a quorum.
     pub lease_reads: bool,
     /// What the node does about requests beyond a table's capacity. Should be the same on all nodes.
@@ -34,6 +36,7 @@ impl Default for Settings {
             entry_bytes_target: 512 << 10,
             settle_max: Duration::from_secs(2),
             mark_every: Duration::from_secs(5),
+            request_tokens_bytes_max: 256 << 20,
             lease_reads: true,
             throttling: Throttling::Count,
         }

@@ -4,8 +4,8 @@
 //! same applied position. Only [`machine`](crate::machine) writes here.
 
 use crate::{
-    metering::Metering, metrics::Metrics, replica::Parts, request::Request, rows, rows::ViewedRows, settings::Settings,
-    snapshot::state_ranges, watchers::Watchers,
+    metering::Metering, metrics::Metrics, replica::Parts, request::Request, request_tokens::RequestTokens, rows,
+    rows::ViewedRows, settings::Settings, snapshot::state_ranges, watchers::Watchers,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -82,6 +82,9 @@ pub(crate) struct Shared {
     installing: AtomicBool,
     /// The rows could not be written, so the state in memory must not be served.
     broken: AtomicBool,
+    /// Set before the rows may be dropped. Readers look at it after they have read.
+    closed: AtomicBool,
+    pub request_tokens: RequestTokens,
 }
 
 impl Shared {
@@ -109,6 +112,8 @@ impl Shared {
             failure: parts.failure.clone(),
             installing: AtomicBool::new(false),
             broken: AtomicBool::new(false),
+            closed: AtomicBool::new(false),
+            request_tokens: RequestTokens::new(parts.request_tokens.clone()),
         };
         shared.reload()?;
         Ok(shared)
@@ -122,8 +127,8 @@ impl Shared {
     /// Reads the state from its rows, as after a restart or a snapshot.
     pub fn reload(&self) -> Result<(), DiskError> {
         let marked = self.rows.get(Family::State, &keys::installing_key(self.partition))?.is_some();
-        self.installing.store(marked, Ordering::Release);
         if marked {
+            self.set_installing();
             return Ok(());
         }
         let view = ViewedRows(self.rows.view()?);
@@ -138,7 +143,9 @@ impl Shared {
         }
         self.no_expiry_before_s.store(0, Ordering::Release);
         self.tell_feeding(&state);
+        self.request_tokens.set(state.requests_count());
         self.set_applied(applied);
+        self.installing.store(false, Ordering::Release);
         Ok(())
     }
 
@@ -205,10 +212,16 @@ impl Shared {
         self.broken.store(true, Ordering::Release);
     }
 
+    pub fn set_closed(&self) {
+        self.closed.store(!stator_mutants::is(stator_mutants::Mutant::ReadDroppedRows), Ordering::SeqCst);
+    }
+
     /// Why this state cannot be used now. `None`: it can.
     pub fn unusable(&self) -> Option<&'static str> {
         if self.broken.load(Ordering::Acquire) {
             Some("its disk failed")
+        } else if self.closed.load(Ordering::SeqCst) {
+            Some("it is closed")
         } else if self.is_installing() {
             Some("it receives a snapshot")
         } else {

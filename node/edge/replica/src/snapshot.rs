@@ -59,6 +59,10 @@ impl SnapshotSource for Source {
         }
         Ok((piece.freeze(), None))
     }
+
+    fn empty_piece(&self) -> Bytes {
+        Bytes::from_static(&[PIECE_VERSION])
+    }
 }
 
 /// The smallest key above `key`.

@@ -29,6 +29,9 @@ pub(crate) const FAMILIES: [Family; 3] = [Family::Items, Family::Changes, Family
 /// is given out by counting, or with a short name.
 const LAST_KEY: [u8; 32] = [0xff; 32];
 
+/// Room for the largest flush, two segments of the log and a compaction.
+const RESERVE_BYTES: u64 = 1 << 30;
+
 /// [`Rows`] in a RocksDB directory.
 pub struct RocksRows {
     database: Arc<Database>,
@@ -37,6 +40,7 @@ pub struct RocksRows {
 struct Database {
     db: DB,
     budget: Budget,
+    reserve_bytes: Option<u64>,
     durable: ReadOptions,
     in_memory: ReadOptions,
     unlogged: WriteOptions,
@@ -63,7 +67,14 @@ impl RocksRows {
         let mut unlogged = WriteOptions::default();
         unlogged.disable_wal(true);
         Ok(RocksRows {
-            database: Arc::new(Database { db, budget, durable, in_memory: read_options(Reach::Memory), unlogged }),
+            database: Arc::new(Database {
+                db,
+                budget,
+                reserve_bytes: settings.reserve_bytes,
+                durable,
+                in_memory: read_options(Reach::Memory),
+                unlogged,
+            }),
         })
     }
 
@@ -139,6 +150,15 @@ impl Rows for RocksRows {
         let families = families.into_iter().collect::<Result<Vec<_>, _>>()?;
         let flushed = self.database.db.flush_cfs_opt(&families, &FlushOptions::default());
         flushed.map_err(|error| rocksdb_error("flush the rows", &error))
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        // Some file systems tell no sizes.
+        let Some(disk) = rustix::fs::statvfs(self.database.db.path()).ok().filter(|disk| disk.f_blocks > 0) else {
+            return false;
+        };
+        let [free, all] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        free < self.database.reserve_bytes.unwrap_or(RESERVE_BYTES.min(all / 4))
     }
 
     fn size(&self, family: Family, range: &KeyRange) -> u64 {

@@ -24,6 +24,8 @@ pub struct Settings {
     pub background_threads: u32,
     /// Most table files that are open at once; the others are opened again when they are read. Default 512.
     pub table_files_max: usize,
+    /// With less free space than this the disk is nearly full. `None`: 1 GB, or a quarter of a smaller disk.
+    pub reserve_bytes: Option<u64>,
 }
 
 const MIB: u64 = 1 << 20;
@@ -36,6 +38,7 @@ impl Default for Settings {
             segment_bytes: 64 * MIB,
             background_threads: 2,
             table_files_max: 512,
+            reserve_bytes: None,
         }
     }
 }

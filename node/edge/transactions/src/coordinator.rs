@@ -410,9 +410,11 @@ fn all_prepared(parts: &[Part<TransactionWrite>], outcomes: &[Result<Reply, Refu
 /// The home refused to decide.
 fn undecided(refusal: Refusal) -> Stop {
     match refusal {
-        Refusal::TokenMismatch | Refusal::TransactionInProgress | Refusal::NoSuchTable | Refusal::TooLargeForOne => {
-            Stop::Refused(refusal)
-        }
+        Refusal::TokenMismatch
+        | Refusal::TransactionInProgress
+        | Refusal::NoSuchTable
+        | Refusal::TooLargeForOne
+        | Refusal::DiskFull(_) => Stop::Refused(refusal),
         // The partition refuses decisions on transactions of this age, so this one can never be committed.
         Refusal::TooOld => Stop::Refused(nothing_done()),
         _ => Stop::Unknown,

@@ -5,7 +5,7 @@ use crate::{client::create_table, cluster::Cluster, run::runtime};
 use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
-use stator_catalog::Catalog;
+use stator_catalog::{Catalog, Change, MembershipProposal, Role};
 use stator_cluster::ReplicaReport;
 use stator_item::{KeyPart, NodeId, PartitionId, TableId, Token};
 use stator_jobs::AllSettings;
@@ -17,7 +17,7 @@ use std::{
 use tokio::sync::oneshot;
 
 /// Whatever must come about at all has come about by then, in simulated time.
-const AMPLE: Duration = Duration::from_secs(120);
+pub const AMPLE: Duration = Duration::from_secs(120);
 /// Between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 /// A write that is not done by then is given up.
@@ -31,7 +31,7 @@ pub const HOLDERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
 pub struct Stage {
     pub cluster: Arc<Cluster>,
-    table: TableId,
+    pub table: TableId,
     /// The last number that was written, or may have been.
     last: u32,
 }
@@ -74,7 +74,7 @@ pub fn never_quiescent() -> AllSettings {
     settings
 }
 
-fn key(pk: &str) -> Json {
+pub fn key(pk: &str) -> Json {
     json!({"pk": {"S": pk}})
 }
 
@@ -102,6 +102,53 @@ impl Stage {
     pub fn know_table(&mut self) {
         let catalog = self.cluster.newest_catalog().expect("a node is up");
         self.table = catalog.table(Stage::TABLE).expect("it was made").id;
+    }
+
+    /// Waits until the catalog is so, and plans nothing.
+    pub async fn catalog_becomes(&self, what: &str, is_so: impl Fn(&Catalog) -> bool) {
+        let is_so = |stage: &Stage| {
+            stage.cluster.newest_catalog().is_some_and(|catalog| catalog.plans().len() == 0 && is_so(&catalog))
+        };
+        assert!(self.comes(AMPLE, is_so).await, "never came: {what}");
+    }
+
+    /// Two more nodes, which get replicas of the catalog only.
+    pub async fn grow_to_five(&self) {
+        for id in [NodeId(4), NodeId(5)] {
+            assert_eq!(self.cluster.add(1.0).await, Ok(id));
+        }
+        let has_five =
+            |catalog: &Catalog| catalog.partition(PartitionId::CATALOG).is_some_and(|group| group.members.len() == 5);
+        self.catalog_becomes("five replicas of the catalog", has_five).await;
+    }
+
+    /// Moves the key's partition to these nodes. The first has a replica of it, and is asked.
+    pub async fn move_to(&self, pk: &str, nodes: [u64; 3]) {
+        let (nodes, partition) = (nodes.map(NodeId), self.partition_of(pk));
+        let catalog = self.cluster.newest_catalog().expect("a node is up");
+        let epoch = catalog.partition(partition).expect("the key has it").epoch;
+        let keep = nodes.iter().filter_map(|node| catalog.member_on(partition, *node)).collect();
+        let new = nodes.into_iter().filter(|node| catalog.member_on(partition, *node).is_none());
+        let plan = MembershipProposal { partition, epoch, keep, add: new.map(|node| (node, Role::Voter)).collect() };
+        let node = self.cluster.node(nodes[0]).expect("it runs");
+        node.change(Change::PlanMembers(plan), node.deadline(AMPLE)).await.expect("a plan");
+        self.catalog_becomes("the move", |catalog| {
+            catalog.partition(partition).is_some_and(|moved| moved.epoch > epoch)
+        })
+        .await;
+    }
+
+    /// Writes the next number again and again until one is acknowledged. What is broken if none is within that time.
+    pub async fn unserved(&mut self, through: NodeId, pk: &str, within: Duration) -> Option<String> {
+        let (by, mut last) = (self.now() + within, None);
+        while self.now() < by {
+            last = self.put(through, pk, by - self.now()).await;
+            if matches!(last, Some((200, _))) {
+                return None;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Some(format!("node {through} took no write of {pk} within {within:?}: {last:?}"))
     }
 
     /// Asks a node to make a table.
@@ -227,7 +274,7 @@ impl Stage {
         json!({"TransactItems": gets})
     }
 
-    async fn reports(&self, partition: PartitionId) -> Vec<(NodeId, ReplicaReport)> {
+    pub async fn reports(&self, partition: PartitionId) -> Vec<(NodeId, ReplicaReport)> {
         let mut found = Vec::new();
         for id in self.cluster.nodes() {
             let Some(node) = self.cluster.node(id) else { continue };

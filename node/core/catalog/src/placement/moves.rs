@@ -1,8 +1,9 @@
 //! Decides which replicas and leaders to move now: adds missing replicas, replaces those of lost nodes, and spreads leaders.
 
-use super::{ReplicaPlacer, replicas_wanted};
-use crate::{Accelerated, Catalog, Member, MembershipProposal, NodeState, PartitionDescription, Role, TableStatus};
+use super::{REPLICAS_MAX, ReplicaPlacer, has_majority, replicas_wanted};
+use crate::{Accelerated, Catalog, Member, MembershipProposal, PartitionDescription, Role, TableStatus};
 use stator_item::{NodeId, PartitionId};
+use stator_mutants::Mutant;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -20,10 +21,18 @@ pub struct ClusterView {
     pub alive: BTreeSet<NodeId>,
     /// Nodes whose replicas are replaced although no operator removed them. Empty if the settings leave that to operators.
     pub given_up: BTreeSet<NodeId>,
+    /// Nodes that answer, but should lead nothing.
+    pub impaired: BTreeSet<NodeId>,
     /// The known leaders of partitions.
     pub leaders: BTreeMap<PartitionId, NodeId>,
     /// For how long the leader has seen each plan.
     pub plan_ages: BTreeMap<PartitionId, Duration>,
+}
+
+impl ClusterView {
+    fn is_well(&self, node: NodeId) -> bool {
+        self.alive.contains(&node) && !self.impaired.contains(&node)
+    }
 }
 
 /// One step that brings a replica or leader to where it should be.
@@ -82,9 +91,7 @@ fn is_movable(catalog: &Catalog, view: &ClusterView, partition: &PartitionDescri
         let index = table.global_index_by_id(partition.table);
         table.status == TableStatus::Deleting || index.is_some_and(|index| !index.is_fed())
     });
-    let voters = || partition.members.iter().filter(|member| member.role == Role::Voter);
-    let living = voters().filter(|voter| view.alive.contains(&voter.node) && !catalog.is_lost(voter.replica)).count();
-    catalog.plan(partition.id).is_none() && !deleting && living * 2 > voters().count()
+    catalog.plan(partition.id).is_none() && !deleting && has_majority(catalog, &partition.members, &view.alive)
 }
 
 /// Proposes other members, unless the partition has the right ones.
@@ -94,34 +101,50 @@ fn better_members(
     partition: &PartitionDescription,
     placer: &mut ReplicaPlacer,
 ) -> Option<MembershipProposal> {
-    let stays = |node: NodeId| {
-        let is_joined = || catalog.node(node).is_some_and(|node| node.state == NodeState::Joined);
-        !view.given_up.contains(&node) && Accelerated(catalog).stores(node) && is_joined()
-    };
-    let usable_count = catalog.joined_nodes().filter(|node| stays(node.id)).count();
-    let wanted = replicas_wanted(partition.id, usable_count);
+    let usable: BTreeSet<NodeId> =
+        Accelerated(catalog).storing_nodes().map(|node| node.id).filter(|node| !view.given_up.contains(node)).collect();
+    let wanted = replicas_wanted(partition.id, usable.len());
+    let is_voter = |member: &Member| member.role == Role::Voter;
     let (mut keep, gone): (Vec<Member>, Vec<Member>) =
-        partition.members.iter().partition(|member| stays(member.node) && !catalog.is_lost(member.replica));
+        partition.members.iter().partition(|member| usable.contains(&member.node) && !catalog.is_lost(member.replica));
+    // One of the present voters has to lead the change. If all of them are leaving, one stays until the next change.
+    if !keep.iter().any(is_voter) {
+        keep.extend(gone.iter().find(|member| has_majority(catalog, &[**member], &view.alive)));
+    }
+    let shrinks = !stator_mutants::is(Mutant::NeverShrink);
+    if keep.len() > wanted.max(REPLICAS_MAX) && shrinks {
+        keep.sort_by_key(|member| !view.alive.contains(&member.node));
+        keep.truncate(wanted);
+    }
 
     // Nodes that do not answer get no replicas. They keep those that they have.
-    let excluded: BTreeSet<NodeId> =
-        catalog.joined_nodes().map(|node| node.id).filter(|node| !view.alive.contains(node) || !stays(*node)).collect();
+    let excluded: BTreeSet<NodeId> = catalog
+        .joined_nodes()
+        .map(|node| node.id)
+        .filter(|node| !view.alive.contains(node) || !usable.contains(node))
+        .collect();
     let mut taken: BTreeSet<NodeId> = keep.iter().map(|member| member.node).collect();
     let mut added = Vec::new();
-    while taken.len() < wanted
+    while taken.intersection(&usable).count() < wanted
         && let Some(node) = placer.next_node(&taken, &excluded)
     {
         taken.insert(node);
         added.push(node);
     }
-    // Without a new node, removing a lost voter would not make the partition more available.
-    if added.is_empty() && gone.iter().any(|member| member.role == Role::Voter) {
-        keep.clone_from(&partition.members);
+    // A voter goes only if the group is as large afterwards as the cluster allows, and has a living majority.
+    let loses_voter = gone.iter().any(is_voter);
+    let is_safe = taken.len() >= wanted.min(REPLICAS_MAX) && 2 * taken.intersection(&view.alive).count() > taken.len();
+    if loses_voter && (!is_safe || added.is_empty() && !shrinks) {
+        return None;
     }
 
-    // One voter becomes three at once: with two, the partition would stop when either fails.
-    let role = if taken.len() >= 3 { Role::Voter } else { Role::Learner };
-    for member in keep.iter_mut().filter(|_| role == Role::Voter) {
+    // One voter becomes three at once: with two, the partition would stop when either fails. But a cluster that has shrunk to two nodes
+    // keeps two voters, so that a write is still on two disks when it is acknowledged.
+    let of_catalog = catalog.partition(PartitionId::CATALOG).map_or(&[][..], |group| &group.members);
+    let has_shrunk = usable.len() == 2 && of_catalog.iter().filter(|member| is_voter(member)).count() > 1;
+    let all_vote = taken.len() >= REPLICAS_MAX || is_safe && (loses_voter || has_shrunk);
+    let role = if all_vote { Role::Voter } else { Role::Learner };
+    for member in keep.iter_mut().filter(|_| all_vote) {
         member.role = Role::Voter;
     }
     if added.is_empty() && keep == partition.members {
@@ -133,11 +156,8 @@ fn better_members(
 
 /// Transfers leaderships from nodes that lead many partitions to nodes that lead at least two fewer.
 fn leader_moves(catalog: &Catalog, view: &ClusterView, planned: &BTreeSet<PartitionId>, moves_max: usize) -> Vec<Move> {
-    let mut leaders_count: BTreeMap<NodeId, usize> = Accelerated(catalog)
-        .storing_nodes()
-        .filter(|node| view.alive.contains(&node.id))
-        .map(|node| (node.id, 0))
-        .collect();
+    let mut leaders_count: BTreeMap<NodeId, usize> =
+        Accelerated(catalog).storing_nodes().filter(|node| view.is_well(node.id)).map(|node| (node.id, 0)).collect();
     for leader in view.leaders.values() {
         if let Some(count) = leaders_count.get_mut(leader) {
             *count += 1;

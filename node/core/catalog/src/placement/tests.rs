@@ -2,7 +2,7 @@
 
 use super::{ClusterView, Move, moves};
 use crate::{
-    step::tests::{cluster, create, done, node, spec},
+    step::tests::{cluster, create, done, node, refused, spec},
     *,
 };
 use proptest::prelude::*;
@@ -146,7 +146,7 @@ fn an_empty_node_takes_over_from_a_removed_one() {
     assert_eq!(shown(&catalog, 1), "1v 2v 3v", "dead is not removed");
     done(&mut catalog, Change::RemoveNode { id: NodeId(2) });
     settle(&mut catalog, &view([1, 3]), 4);
-    assert_eq!(shown(&catalog, 1), "1v 2v 3v", "nobody can take over");
+    assert_eq!(shown(&catalog, 1), "1v 3v", "nobody can take over, and a write is still on two disks");
     done(&mut catalog, Change::AddNode { node: node(4, 1), token: None });
     settle(&mut catalog, &view([1, 3, 4]), 4);
     assert_eq!([shown(&catalog, 0), shown(&catalog, 1)], ["1v 3v 4v", "1v 3v 4v"]);
@@ -238,8 +238,69 @@ fn leaders_spread_over_living_voters() {
     assert_eq!(to(&led([1, 2, 3, 1, 2, 3], &[1, 2, 3]), 9), []);
 }
 
+fn decommission(node: u64, alive: impl IntoIterator<Item = u64>) -> Change {
+    Change::Decommission(Decommission { node: NodeId(node), alive: view(alive).alive })
+}
+
+fn joined(catalog: &Catalog) -> Vec<u64> {
+    catalog.joined_nodes().map(|node| node.id.0).collect()
+}
+
+#[test]
+fn groups_shrink_with_their_cluster_and_a_node_goes_when_they_have() {
+    let mut catalog = cluster(5);
+    settle(&mut catalog, &view(1..=5), 4);
+    for (last, members) in [(5, "1v 2v 3v"), (4, "1v 2v 3v"), (3, "1v 2v"), (2, "1v")] {
+        done(&mut catalog, decommission(last, 1..=last));
+        assert_eq!(joined(&catalog).contains(&last), last != 4, "node 4 has no replica by then");
+        settle(&mut catalog, &view(1..=last), 4);
+        assert_eq!((shown(&catalog, 0).as_str(), joined(&catalog)), (members, (1..last).collect()));
+    }
+    assert_eq!(refused(&mut catalog, decommission(1, [1])), CatalogRefusal::LastNode(NodeId(1)));
+}
+
+#[test]
+fn no_node_is_removed_that_a_majority_needs() {
+    let mut catalog = three();
+    let said = refused(&mut catalog, decommission(2, [1, 2])).to_string();
+    assert!(said.contains("no majority of living voters: no answer from node 3."), "{said}");
+    let said = refused(&mut catalog, decommission(2, [1])).to_string();
+    assert!(said.contains("no answer from nodes 2 and 3."), "{said}");
+    done(&mut catalog, decommission(3, [1, 2]));
+    assert_eq!(joined(&catalog), [1, 2], "a dead node goes at once");
+    assert!(matches!(refused(&mut catalog, decommission(2, [1, 3])), CatalogRefusal::NoMajorityLeft { .. }));
+}
+
+#[test]
+fn the_only_voter_leaves_after_another_has_become_one() {
+    let mut catalog = cluster(2);
+    settle(&mut catalog, &view(1..=2), 4);
+    done(&mut catalog, decommission(1, [1, 2]));
+    settle(&mut catalog, &view(1..=2), 4);
+    assert_eq!((shown(&catalog, 0).as_str(), joined(&catalog)), ("2v", vec![2]));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+
+    /// An operator removes nodes in any order, with or without waiting, while one node may be dead.
+    #[test]
+    fn no_removal_ends_a_majority(removals in proptest::collection::vec((1u64..8, any::<bool>()), 1..12), dead in 1u64..12) {
+        let mut catalog = cluster(7);
+        done(&mut catalog, create(spec("t")));
+        settle(&mut catalog, &view(1..=7), 4);
+        let alive = |catalog: &Catalog| joined(catalog).into_iter().filter(|node| *node != dead).collect::<Vec<_>>();
+        for (node, waits) in removals {
+            let before = alive(&catalog);
+            let _may_be_refused = catalog.step(decommission(node, before.clone()), &Stamp { now_ms: 1 });
+            if waits {
+                settle(&mut catalog, &view(before), 4);
+            }
+            for partition in catalog.partitions() {
+                prop_assert!(placement::has_majority(&catalog, &partition.members, &view(alive(&catalog)).alive), "{partition:?}");
+            }
+        }
+    }
 
     /// Whatever happens to nodes: it calms down, no plan is refused, and nobody loses a quorum by a move.
     #[test]

@@ -88,7 +88,7 @@ impl Catalog {
     }
 
     /// Raises the cluster's format to the newest one that all nodes can read.
-    fn raise_format(&mut self) {
+    pub(crate) fn raise_format(&mut self) {
         let common = self.joined_nodes().map(|node| node.info.format).min().unwrap_or(0);
         self.format = self.format.max(common);
     }

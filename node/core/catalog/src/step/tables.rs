@@ -3,9 +3,8 @@
 use super::{capacity::Resource, global_indexes, global_tables, streams, table_update};
 use crate::{
     Accelerated, Billing, BillingSpec, Catalog, CatalogRefusal, ContributorInsights, InsightsMode, LocalIndex,
-    LocalIndexSpec, Member, ON_DEMAND_WARM, Outcome, PartitionDescription, Stamp, SystemTable, TABLES_BUSY_MAX,
-    TableDescription, TableSpec, TableStatus, TableUpdate, Throughput, TimeToLive, TimeToLiveStatus, TokenRange,
-    placement,
+    LocalIndexSpec, ON_DEMAND_WARM, Outcome, Stamp, SystemTable, TABLES_BUSY_MAX, TableDescription, TableSpec,
+    TableStatus, TableUpdate, Throughput, TimeToLive, TimeToLiveStatus, TokenRange, placement,
 };
 use stator_item::{IndexNumber, NodeId, TableId};
 use std::{collections::BTreeMap, sync::Arc};
@@ -121,21 +120,7 @@ impl Catalog {
     ) {
         let count = placement::partitions_of_new_table(warm, Accelerated(self).storing_nodes().count(), setting);
         for number in 0..count {
-            self.last_ids.partition.0 += 1;
-            let mut members = Vec::new();
-            for (node, role) in placer.place_partition(number) {
-                self.last_ids.replica.0 += 1;
-                members.push(Member { replica: self.last_ids.replica, node, role });
-            }
-            let partition = Arc::new(PartitionDescription {
-                id: self.last_ids.partition,
-                table,
-                tokens: TokenRange::slice(number, count),
-                epoch: 1,
-                members,
-            });
-            self.routing.put(&partition);
-            self.partitions.insert(partition.id, partition);
+            placer.add_partition(self, table, TokenRange::slice(number, count), number);
         }
     }
 

@@ -71,7 +71,7 @@ pub(crate) fn done(catalog: &mut Catalog, change: Change) -> Outcome {
     outcome
 }
 
-fn refused(catalog: &mut Catalog, change: Change) -> CatalogRefusal {
+pub(crate) fn refused(catalog: &mut Catalog, change: Change) -> CatalogRefusal {
     let before = catalog.clone();
     let refusal = catalog.step(change, &Stamp { now_ms: 1_000 }).expect_err("the change is refused");
     assert_eq!(*catalog, before, "a refusal changes nothing");

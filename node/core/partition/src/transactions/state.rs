@@ -49,6 +49,14 @@ impl Unfinished {
             Unfinished::Intent { transaction, .. } | Unfinished::Committed { transaction, .. } => *transaction,
         }
     }
+
+    /// The places whose partitions have to answer before it can end.
+    pub fn waits_for(&self) -> &[Place] {
+        match self {
+            Unfinished::Intent { home, .. } => std::slice::from_ref(home),
+            Unfinished::Committed { committed, .. } => &committed.participants,
+        }
+    }
 }
 
 /// All is in the row's key.
@@ -114,17 +122,18 @@ impl Transactions {
         self.open.intents.is_empty() && self.open.committed.is_empty()
     }
 
-    /// What waits for the end of a transaction, the oldest first, at most so many of each kind.
-    pub fn unfinished(&self, table: TableId, at_most: usize) -> Vec<Unfinished> {
-        let committed = self.open.committed.iter().take(at_most).map(|(transaction, committed)| {
-            Unfinished::Committed { transaction: *transaction, committed: committed.clone() }
+    /// What waits for the end of a transaction, the oldest first.
+    pub fn unfinished(&self, table: TableId) -> impl Iterator<Item = Unfinished> {
+        let committed = self.open.committed.iter().map(|(transaction, committed)| Unfinished::Committed {
+            transaction: *transaction,
+            committed: committed.clone(),
         });
-        let intents = self.of_transaction.iter().take(at_most).filter_map(|(transaction, row_keys)| {
+        let intents = self.of_transaction.iter().filter_map(move |(transaction, row_keys)| {
             let intent = self.open.intents.get(row_keys.first()?)?;
             let place = Place { table, token: intent.key.token() };
             Some(Unfinished::Intent { transaction: *transaction, home: intent.home, place })
         });
-        committed.chain(intents).collect()
+        committed.chain(intents)
     }
 
     /// Request tokens that were decided before this millisecond can be forgotten now, and some were.
@@ -348,14 +357,19 @@ fn request_key(decided_ms: u64, token: &str) -> Vec<u8> {
 }
 
 impl PartitionState {
-    /// What waits here for the end of a transaction, the oldest first, at most so many of each kind.
-    pub fn unfinished_transactions(&self, at_most: usize) -> Vec<Unfinished> {
-        self.parts.transactions.unfinished(self.progress.table, at_most)
+    /// What waits here for the end of a transaction, the oldest first.
+    pub fn unfinished_transactions(&self) -> impl Iterator<Item = Unfinished> {
+        self.parts.transactions.unfinished(self.progress.table)
     }
 
     /// Whether no transaction waits here for its end.
     pub fn is_settled(&self) -> bool {
         self.parts.transactions.is_settled()
+    }
+
+    /// How many request tokens are remembered.
+    pub fn requests_count(&self) -> usize {
+        self.parts.transactions.requests.len()
     }
 
     /// Request tokens that were decided before this millisecond should be forgotten now.

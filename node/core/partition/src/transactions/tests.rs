@@ -431,10 +431,9 @@ fn what_waits_is_told_to_whoever_sweeps() {
     let timestamp = prepared(&mut leader, 1, &["put a=1", "put a=2"]);
     prepared(&mut leader, 2, &["put a=3"]);
     let intents = |leader: &Leader| -> Vec<TransactionId> {
-        leader.replica.state.unfinished_transactions(10).iter().map(Unfinished::transaction).collect()
+        leader.replica.state.unfinished_transactions().map(|one: Unfinished| one.transaction()).collect()
     };
     assert_eq!(intents(&leader), [id(1), id(2)]);
-    assert_eq!(leader.replica.state.unfinished_transactions(1).len(), 1);
     leader.write(&commit(1, timestamp, None)).unwrap();
     assert_eq!(intents(&leader), [id(1), id(1), id(2)]);
 }

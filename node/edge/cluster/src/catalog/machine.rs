@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{Catalog, CatalogRefusal, Outcome, decode_change};
-use stator_consensus::{Applied, Committed, Digest, LogPosition, SnapshotSink, SnapshotSource, StateMachine};
+use stator_consensus::{Applied, Committed, Digest, Group, LogPosition, SnapshotSink, SnapshotSource, StateMachine};
 use stator_environment::{Direction, DiskError, Family, KeyRange, Rows, WriteBatch};
 use stator_format::{FormatError, Record, first_version};
 use stator_item::{PartitionId, ReplicaId};
@@ -26,6 +26,8 @@ mod tag {
     pub const APPLIED: u8 = 202;
     /// Which replica of the catalog this node has, and since when.
     pub const OWN_REPLICA: u8 = 203;
+    /// The revision by which this node last removed a replica. It outlives the node's replica of the catalog.
+    pub const REMOVED: u8 = 204;
 }
 
 fn key(tag: u8, rest: &[u8]) -> Bytes {
@@ -33,6 +35,10 @@ fn key(tag: u8, rest: &[u8]) -> Bytes {
     key.push(tag);
     key.extend_from_slice(rest);
     key.into()
+}
+
+pub(crate) fn removed_key() -> Bytes {
+    key(tag::REMOVED, &[])
 }
 
 fn journal_range() -> KeyRange {
@@ -88,6 +94,18 @@ impl CatalogMachine {
 
     pub fn revision(&self) -> u64 {
         self.state.lock().catalog.revision()
+    }
+
+    /// The catalog that this replica would have if all entries of its log were committed.
+    pub fn with_whole_log(&self, group: &Group) -> Result<Catalog, DiskError> {
+        let state = self.state.lock();
+        let mut catalog = state.catalog.clone();
+        for payload in group.proposals_after(state.applied.position)? {
+            let (change, at) = decode_change(&payload).map_err(unreadable)?;
+            // A change that is refused here would be refused then.
+            let _ = catalog.step(change, &at);
+        }
+        Ok(catalog)
     }
 
     /// This node's replica, if it ever had one.

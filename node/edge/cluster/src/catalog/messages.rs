@@ -1,5 +1,6 @@
 //! What nodes say to each other about the catalog (`Service::Catalog`).
 
+use crate::{impairments::Impairment, recovery::Survey};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{CatalogRefusal, Change, Member, Outcome};
 use stator_format::{Record, first_version};
@@ -9,7 +10,10 @@ use stator_partition::{
     throttle::{Loan, Pool},
 };
 use stator_replica::ConsumedHalves;
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 first_version!(4, Message => "question between nodes", Answer => "answer between nodes");
 first_version!(1, Report => "report of a node");
@@ -38,6 +42,10 @@ pub(crate) enum Message {
     Lend { table_id: TableId, pool: Pool, wanted: Loan },
     /// Asks for the capacity of tables and indexes that was consumed on the receiver.
     Consumed,
+    /// Asks what the receiver has of the cluster's data, for a recovery.
+    Survey,
+    /// Makes a replica on the receiver the only member of its group, in a recovery.
+    RestartAlone { replica: stator_item::ReplicaId },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -73,10 +81,22 @@ pub(crate) enum Answer {
         wall_ms: u64,
         address: SocketAddr,
     },
+    /// Takes the place of `Alive` and `Accelerates` once the cluster's format has it.
+    Heartbeat {
+        revision: u64,
+        wall_ms: u64,
+        /// The cluster's time, if the node knows it.
+        cluster_ms: Option<u64>,
+        accelerator: Option<SocketAddr>,
+        impairments: BTreeSet<Impairment>,
+    },
+    Survey(Survey),
 }
 
 /// The first format of a cluster whose nodes all read [`Answer::Accelerates`].
 pub(crate) const ACCELERATOR_FORMAT: u32 = 2;
+/// The first format with [`Answer::Heartbeat`], leaving nodes and recoveries.
+pub(crate) const OPERATIONS_FORMAT: u32 = 3;
 
 /// A node's report about itself and its replicas.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use super::{
     machine::{CatalogMachine, Place},
     messages::{Answer, Message, decode, encode},
 };
-use crate::{door::Deadline, error::ClusterError};
+use crate::{door::Deadline, error::ClusterError, removed::LastRemoval};
 use stator_catalog::{Catalog, Change, FIRST_NODE, FIRST_REPLICA, Role};
 use stator_consensus::{ConsensusError, Groups};
 use stator_environment::{RaftLog, ReplicaLogState, Rows, Service};
@@ -26,6 +26,7 @@ pub(crate) struct Watching {
     pub groups: Arc<Groups>,
     pub rows: Arc<dyn Rows>,
     pub log: Arc<dyn RaftLog>,
+    pub last_removal: Arc<LastRemoval>,
     /// Set to the reason when the node must stop, as its disk cannot be trusted any more.
     pub failure: Arc<watch::Sender<Option<String>>>,
 }
@@ -37,6 +38,7 @@ impl Watching {
         let catalog = self.client.copy.catalog();
         let is_founder = self.client.node == FIRST_NODE && catalog.identity().is_none();
         let place = match CatalogMachine::place(&*self.rows)? {
+            None if self.last_removal.is_after(&catalog) => None,
             None if is_founder => Some(Place { replica: FIRST_REPLICA, since: 1 }),
             None => own_place(&catalog, self.client.node),
             place => place,
@@ -78,6 +80,7 @@ impl Watching {
     /// Runs for as long as the node does.
     pub async fn run(self) {
         let mut changes = self.client.copy.subscribe();
+        let mut turn = 0;
         loop {
             match self.follow_catalog().await {
                 Ok(()) => {}
@@ -89,7 +92,7 @@ impl Watching {
                 Err(error) => tracing::error!(%error, "the catalog's replica cannot be opened or closed here"),
             }
             if self.is_behind() {
-                if !self.ask().await {
+                if !self.ask(&mut turn).await {
                     self.client.environment.sleep(RETRY_AFTER).await;
                 }
                 continue;
@@ -99,7 +102,7 @@ impl Watching {
                 Some(Ok(())) => {}
                 Some(Err(_)) => return,
                 // A replica that was removed from the group does not get the entry that removed it.
-                None if self.client.copy.revision() < heard => _ = self.ask().await,
+                None if self.client.copy.revision() < heard => _ = self.ask(&mut turn).await,
                 None => {}
             }
         }
@@ -110,10 +113,10 @@ impl Watching {
         let catalog = self.client.copy.catalog();
         let wanted = own_place(&catalog, self.client.node);
         match (self.client.replica(), wanted) {
-            (None, Some(place)) => {
+            (None, Some(place)) if !self.last_removal.is_after(&catalog) => {
                 let own = CatalogMachine::place(&*self.rows)?;
                 if let Some(given_up) = own.filter(|own| own.replica != place.replica) {
-                    self.leave(given_up.replica).await?;
+                    self.leave(given_up.replica, &catalog).await?;
                 }
                 let machine = CatalogMachine::open(self.rows.clone(), self.client.copy.clone())?;
                 match self.has_lost_log(&machine, place.replica) {
@@ -127,14 +130,15 @@ impl Watching {
             {
                 *self.client.replica.write() = None;
                 replica.group.close().await;
-                self.leave(replica.group.replica()).await
+                self.leave(replica.group.replica(), &catalog).await
             }
             _ => Ok(()),
         }
     }
 
     /// Removes the state and the log of a replica of the catalog that does not run.
-    async fn leave(&self, replica: ReplicaId) -> Result<(), ClusterError> {
+    async fn leave(&self, replica: ReplicaId, catalog: &Catalog) -> Result<(), ClusterError> {
+        self.last_removal.note(catalog)?;
         CatalogMachine::forget(&*self.rows)?;
         self.groups.remove(replica).await?;
         Ok(())
@@ -147,14 +151,17 @@ impl Watching {
         self.client.replica().is_none_or(|replica| replica.machine.revision() < known.max(replica.since))
     }
 
-    async fn ask(&self) -> bool {
+    /// Asks the node whose turn it is. The turn passes on from one that does not answer, or lacks what others have.
+    async fn ask(&self, turn: &mut usize) -> bool {
         let client = &self.client;
         let message = encode(&Message::Watch { newer_than: client.copy.revision() });
         let catalog = client.copy.catalog();
         let members = catalog.partition(PartitionId::CATALOG).map(|group| group.members.clone()).unwrap_or_default();
-        let nodes: Vec<NodeId> =
+        let mut nodes: Vec<NodeId> =
             members.iter().map(|member| member.node).chain(client.contacts.iter().copied()).collect();
-        for node in nodes.into_iter().filter(|node| *node != client.node) {
+        nodes.retain(|node| *node != client.node);
+        for _ in 0..nodes.len() {
+            let node = nodes[*turn % nodes.len()];
             let reply = client.network.call(node, Service::Catalog, message.clone(), ASK_MAX).await;
             match reply.ok().and_then(|bytes| decode::<Answer>(&bytes)) {
                 Some(Answer::Catalog(Some(bytes))) => match Catalog::decode(&bytes) {
@@ -164,9 +171,13 @@ impl Watching {
                     }
                     Err(error) => tracing::error!(%error, %node, "a catalog cannot be read"),
                 },
-                Some(Answer::Catalog(None)) => return true,
+                Some(Answer::Catalog(None)) => {
+                    *turn += usize::from(client.copy.revision() < client.copy.heard());
+                    return true;
+                }
                 _ => {}
             }
+            *turn += 1;
         }
         false
     }

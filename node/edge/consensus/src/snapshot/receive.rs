@@ -1,14 +1,16 @@
 //! Receives a snapshot, on a follower.
 
+use super::PIECE_DEADLINE;
 use crate::{
     Applied, ConsensusError, LogPosition, SnapshotSink,
     encoding::{VoteRecord, encode},
     node::Node,
+    raft_types::position,
     replica::{Core, Replica, applied_of},
     runtime,
     wire::{
-        Place, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse, decode_snapshot_request, head_is_valid,
-        split_piece,
+        Place, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse, decode_entries, decode_snapshot_request,
+        head_is_valid, split_piece,
     },
 };
 use bytes::Bytes;
@@ -24,6 +26,8 @@ pub(crate) struct Incoming {
     transfer: u64,
     next: u64,
     applied: Applied,
+    /// The last entry that has come, in the snapshot or after it.
+    last: LogPosition,
     sink: Box<dyn SnapshotSink>,
     /// The vote of the leader that sends it.
     vote: VoteRecord,
@@ -38,8 +42,10 @@ impl Incoming {
     }
 }
 
-/// After this time without a piece the sender has to begin again.
-const IDLE_MAX: Duration = Duration::from_secs(10);
+/// After this time without a piece the sender has to begin again. Long enough for its second attempt at a piece.
+const IDLE_MAX: Duration = PIECE_DEADLINE.saturating_mul(2);
+
+const NOT_NEXT: &str = "this is not what comes next of the snapshot";
 
 pub(crate) struct SnapshotMessages(pub(crate) Weak<Node>);
 
@@ -61,6 +67,17 @@ async fn answer(node: &Node, body: Bytes) -> Result<SnapshotResponse, String> {
     let SnapshotRequest { vote, body, .. } = request;
     match body {
         SnapshotBody::Offer { position } => judge(&replica, vote, position),
+        SnapshotBody::Entries { transfer, previous, count } => {
+            let current = incoming.as_mut().filter(|current| current.transfer == transfer).ok_or(NOT_NEXT)?;
+            take_entries(&replica, current, (previous, count), rest).await?;
+            Ok(SnapshotResponse::Wanted)
+        }
+        // The answer to the piece was lost.
+        SnapshotBody::Piece { transfer, number, .. }
+            if incoming.as_ref().is_some_and(|current| current.transfer == transfer && number < current.next) =>
+        {
+            Ok(SnapshotResponse::Wanted)
+        }
         SnapshotBody::Piece { transfer, number, place } => {
             let (last, piece) = split_piece(rest).map_err(|error| error.to_string())?;
             if let Place::First(head) = place {
@@ -71,16 +88,13 @@ async fn answer(node: &Node, body: Bytes) -> Result<SnapshotResponse, String> {
                 *incoming = None;
                 *incoming = Some(begin(&replica, vote, transfer, head).await?);
             }
-            let taken = take(&mut incoming, transfer, number, piece, node.now());
-            if let Err(error) = taken {
-                *incoming = None;
-                return Err(error);
-            }
+            let current = incoming.take_if(|current| current.transfer == transfer && current.next == number);
+            let current = take_piece(&replica, current.ok_or(NOT_NEXT)?, piece).await?;
             if !last {
+                *incoming = Some(current);
                 return Ok(SnapshotResponse::Wanted);
             }
-            let Some(whole) = incoming.take() else { return Err("no snapshot is coming in".to_owned()) };
-            finish(&replica, whole).await?;
+            finish(&replica, current).await?;
             Ok(SnapshotResponse::Has)
         }
     }
@@ -98,7 +112,7 @@ fn judge(replica: &Replica, vote: VoteRecord, position: LogPosition) -> Result<S
         return Ok(SnapshotResponse::HigherVote(mine));
     }
     if replica.is_installing() {
-        // An earlier snapshot that broke off was at a later position. The state never goes back.
+        // A log cannot begin before what was purged of it.
         let behind = log.purged.is_some_and(|(index, _)| index > position.index);
         return if behind {
             Err("the snapshot is older than the last one".to_owned())
@@ -126,51 +140,62 @@ async fn begin(
     if !replica.is_installing() {
         replica.stop(Core::Installing).await;
     }
+    // The core may have promised a leader not to vote.
+    replica.begin_no_vote_time();
     let log = replica.log();
     let begun = async {
         let summary = log.summary()?;
-        let purged = summary.purged.map_or(0, |(index, _)| index);
-        // Below the snapshot's own index, so that the mark that ends the installation has a higher one.
-        let dropped = summary.last.unwrap_or(0).min(head.position.index.saturating_sub(1));
-        log.begin_install(dropped.max(purged));
+        log.begin_install(head.position)?;
         // Saving a vote waits for the disk, which makes the mark before it durable as well.
         let kept = summary.vote.filter(|mine| mine.term == vote.term && mine.elected).unwrap_or(vote);
         log.save_vote_record(kept).await?;
-        replica.state.install()
+        let state = replica.state.clone();
+        blocking(replica, move || state.install()).await
     };
     match begun.await {
         Ok(sink) => {
             let applied = Applied { position: Some(head.position), membership: head.membership };
-            Ok(Incoming { transfer, next: 0, applied, sink, vote, heard_at: replica.node.now() })
+            Ok(Incoming { transfer, next: 0, applied, last: head.position, sink, vote, heard_at: replica.node.now() })
         }
         Err(error) => Err(give_up(replica, &error)),
     }
 }
 
-fn take(
-    incoming: &mut Option<Incoming>,
-    transfer: u64,
-    number: u64,
-    piece: Bytes,
-    now: Duration,
+async fn take_piece(replica: &Replica, mut current: Incoming, piece: Bytes) -> Result<Incoming, String> {
+    current.next += 1;
+    current.heard_at = replica.node.now();
+    replica.begin_no_vote_time();
+    blocking(replica, move || current.sink.chunk(piece).map(|()| current)).await.map_err(|error| error.to_string())
+}
+
+/// Adds entries to the log behind the snapshot's position. The core that starts over the snapshot finds them there.
+async fn take_entries(
+    replica: &Replica,
+    current: &mut Incoming,
+    (previous, count): (LogPosition, u32),
+    entries: Bytes,
 ) -> Result<(), String> {
-    match incoming {
-        Some(current) if current.transfer == transfer && current.next == number => {
-            current.next += 1;
-            current.heard_at = now;
-            current.sink.chunk(piece).map_err(|error| error.to_string())
-        }
-        _ => Err("this is not the piece that comes next".to_owned()),
+    let entries = decode_entries(Some(previous), count, entries).map_err(|error| error.to_string())?;
+    let last = entries.last().map_or(previous, |entry| position(&entry.log_id));
+    current.heard_at = replica.node.now();
+    // The answer to these entries was lost.
+    if last <= current.last {
+        return Ok(());
     }
+    if previous != current.last {
+        return Err(NOT_NEXT.to_owned());
+    }
+    current.last = last;
+    replica.log().append_durably(entries).await.map_err(|error| give_up(replica, &error))
 }
 
 /// Makes the new state durable and starts a core over it.
 async fn finish(replica: &Arc<Replica>, whole: Incoming) -> Result<(), String> {
     let Some(position) = whole.applied.position else { return Err("the snapshot has no position".to_owned()) };
-    if let Err(error) = whole.sink.finish(whole.applied) {
+    if let Err(error) = blocking(replica, move || whole.sink.finish(whole.applied)).await {
         return Err(give_up(replica, &error));
     }
-    replica.log().begin_behind(position);
+    replica.log().purge_applied(position);
     match replica.start().await {
         Ok(()) => {
             replica.node.metrics.snapshots_received.inc();
@@ -179,6 +204,14 @@ async fn finish(replica: &Arc<Replica>, whole: Incoming) -> Result<(), String> {
         Err(ConsensusError::Disk(error)) => Err(give_up(replica, &error)),
         Err(error) => Err(error.to_string()),
     }
+}
+
+/// Writes and flushes of a snapshot take long, and must not hold up the tasks that serve clients.
+async fn blocking<T: Send + 'static>(
+    replica: &Replica,
+    work: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
+) -> Result<T, DiskError> {
+    replica.node.environment.on_disk("install a snapshot", work).await
 }
 
 /// A disk that fails here fails for good: the node has to stop.

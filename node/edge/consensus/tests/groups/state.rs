@@ -108,7 +108,7 @@ struct Sink {
 
 impl SnapshotSink for Sink {
     fn chunk(&mut self, piece: Bytes) -> Result<(), DiskError> {
-        self.payloads.push(piece);
+        self.payloads.extend(Some(piece).filter(|piece| !piece.is_empty()));
         Ok(())
     }
 

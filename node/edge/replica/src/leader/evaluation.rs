@@ -147,6 +147,11 @@ impl Evaluation {
             let _ = reply_to.send(Err(Refusal::Throttled(throttled.clone())));
             return Turn::Taken;
         }
+        if lacks_room_for_token(shared, &request.command, &evaluated) {
+            shared.metrics.overloaded();
+            let _ = reply_to.send(Err(Refusal::Overloaded));
+            return Turn::Taken;
+        }
         // A repeat that changes nothing was paid for by the first attempt.
         let is_paid = evaluated.effects.is_none() && request.attempt == Attempt::Repeated;
         if !is_paid && let Err(throttled) = shared.metering.charge(&request, &evaluated.reply, table.as_deref(), now) {
@@ -246,6 +251,14 @@ impl Evaluation {
             answer.unavailable(reason);
         }
     }
+}
+
+/// Whether the command brings a new request token, and the node has no memory for more.
+fn lacks_room_for_token(shared: &Shared, command: &Command, evaluated: &Evaluated) -> bool {
+    command.has_request_token()
+        && evaluated.effects.is_some()
+        && !tells_of_earlier_request(&evaluated.reply)
+        && shared.request_tokens.bytes_of_node() >= shared.settings.request_tokens_bytes_max
 }
 
 /// Whether the reply speaks of an earlier request with the same token. "Throttled" would then say that nothing was done, which is wrong.

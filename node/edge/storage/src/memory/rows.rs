@@ -31,6 +31,7 @@ struct Versions {
     /// How many views there are of each batch number.
     views: BTreeMap<u64, usize>,
     failure: Option<DiskError>,
+    is_nearly_full: bool,
     /// Rows that were written since the last flush, or read since: those that a cache has. The others lie on the disk.
     in_memory: BTreeSet<Key>,
 }
@@ -54,6 +55,10 @@ impl MemoryRows {
         versions.durable = last;
         versions.failure = None;
         versions.in_memory.clear();
+    }
+
+    pub fn set_nearly_full(&self, is_so: bool) {
+        self.versions.write().is_nearly_full = is_so;
     }
 
     /// From now on every read, write and flush fails.
@@ -169,6 +174,10 @@ impl Rows for MemoryRows {
         versions.durable = versions.last;
         versions.in_memory.clear();
         Ok(())
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        self.versions.read().is_nearly_full
     }
 
     fn size(&self, family: Family, range: &KeyRange) -> u64 {

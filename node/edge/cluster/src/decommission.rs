@@ -1,0 +1,32 @@
+//! Takes a node out of the cluster. What is refused, and when the node goes, is decided by [`stator_catalog::decommission`].
+
+use crate::{
+    catalog::{Message, OPERATIONS_FORMAT},
+    door::Deadline,
+    error::ChangeError,
+    node::Node,
+    questions::ask_all,
+};
+use stator_catalog::{Change, Decommission};
+use stator_item::NodeId;
+use stator_mutants::Mutant;
+
+/// Begins the removal of the node `id`. Safe to repeat.
+pub async fn decommission(node: &Node, id: NodeId, deadline: Deadline) -> Result<(), ChangeError> {
+    let catalog = node.newest_catalog(deadline).await;
+    // Asked anew, as a node that has just died still counts as alive.
+    let answers = ask_all(node, catalog.joined_nodes().map(|other| other.id).collect(), &Message::Heartbeat).await;
+    let mut decommission = Decommission { node: id, alive: answers.into_keys().collect() };
+    let is_old = catalog.format() < OPERATIONS_FORMAT;
+    if is_old {
+        // Older programs end a removed node at once.
+        decommission.alive.remove(&id);
+    }
+    let is_rash = stator_mutants::is(Mutant::RemoveAtOnce);
+    // Checked here, too, as a catalog without a majority gives no answer.
+    if catalog.joined_nodes().any(|other| other.id == id) && !is_rash {
+        decommission.check(&catalog)?;
+    }
+    let change = if is_old || is_rash { Change::RemoveNode { id } } else { Change::Decommission(decommission) };
+    node.change(change, deadline).await.map(drop)
+}

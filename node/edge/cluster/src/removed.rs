@@ -1,0 +1,51 @@
+//! A replica that was removed from this node never comes back.
+//!
+//! After a start, the node may get a copy of the catalog that still names it. Opened again, it would have forgotten its log and its votes,
+//! and could help a former member to a false majority. So the node keeps the revision by which it last removed a replica, and makes no
+//! empty replica by an older catalog.
+
+use crate::catalog::removed_key;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use stator_catalog::Catalog;
+use stator_environment::{DiskError, Family, Rows, WriteBatch};
+use stator_format::first_version;
+use stator_mutants::Mutant;
+use std::sync::Arc;
+
+#[derive(Serialize, Deserialize)]
+struct Revision(u64);
+
+first_version!(1, Revision => "revision of the last removal of a replica");
+
+pub(crate) struct LastRemoval {
+    rows: Arc<dyn Rows>,
+    revision: Mutex<u64>,
+}
+
+impl LastRemoval {
+    pub fn load(rows: Arc<dyn Rows>) -> Result<LastRemoval, DiskError> {
+        let stored = rows.get(Family::State, &removed_key())?;
+        let decoded = stored.map_or(Ok(Revision(0)), |stored| stator_format::decode(&stored));
+        let Revision(revision) = decoded.map_err(|error| DiskError::Damaged(error.to_string()))?;
+        Ok(LastRemoval { rows, revision: Mutex::new(revision) })
+    }
+
+    pub fn revision(&self) -> u64 {
+        *self.revision.lock()
+    }
+
+    /// Whether the catalog may name a replica that was removed here.
+    pub fn is_after(&self, catalog: &Catalog) -> bool {
+        catalog.revision() < self.revision() && !stator_mutants::is(Mutant::ReopenRemoved)
+    }
+
+    /// Called before a replica is removed by that catalog. Durable with the next flush, which has to come before its log goes.
+    pub fn note(&self, catalog: &Catalog) -> Result<(), DiskError> {
+        let mut revision = self.revision.lock();
+        *revision = catalog.revision().max(*revision);
+        let mut batch = WriteBatch::default();
+        batch.put(Family::State, removed_key(), stator_format::encode(&Revision(*revision), 12));
+        self.rows.write(batch)
+    }
+}
