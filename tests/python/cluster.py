@@ -19,6 +19,8 @@ REGION = "us-east-1"
 ROOT_KEY = "AKIATESTROOT00000001"
 ROOT_SECRET = "test-root-secret-0123456789abcdefghijklmn"
 READY_SECONDS_MAX = 30
+# Exit statuses of `stator status`.
+DEGRADED, UNAVAILABLE = 3, 4
 _claims = []
 
 
@@ -111,14 +113,15 @@ class Node:
         assert self.process.wait(30) == 0, self.log.read_text()
 
     def status(self):
-        """`stator status --json`, as an operator on this machine sees it."""
-        return self.ask("status")
+        """`stator status --json`, as an operator on this machine sees it; None while the node does not serve."""
+        status = self.ask("status", "--partitions")
+        return status if status and "nodes" in status else None
 
     def ask(self, *command):
         """What the program tells of this node, or of its cluster, as JSON; None if it cannot."""
         command = [binary(), *command, "--json", "--data", str(self.data)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=20)
-        return json.loads(done.stdout) if done.returncode == 0 else None
+        return json.loads(done.stdout) if done.returncode in (0, DEGRADED, UNAVAILABLE) else None
 
 
 class Cluster:

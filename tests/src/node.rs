@@ -155,10 +155,10 @@ impl Node {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// `stator status --json`; `None` if the node does not answer.
+    /// `stator status --json`; `None` if the node does not answer, or still starts.
     pub fn status(&self) -> Option<serde_json::Value> {
-        let output = self.administer(&["status", "--json"]);
-        output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("JSON"))
+        let output = self.administer(&["status", "--json", "--partitions"]);
+        serde_json::from_slice(&output.stdout).ok().filter(|status: &serde_json::Value| status["nodes"].is_array())
     }
 
     /// A command of administration for this node.

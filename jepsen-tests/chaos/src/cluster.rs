@@ -260,9 +260,13 @@ impl Cluster {
     /// What the first node that answers says of the cluster.
     pub fn status(&self) -> Option<Value> {
         let mut members = self.members().into_iter().filter(|_| self.foreign.is_none());
-        let answer =
-            |place: usize| self.answers(place).then(|| self.administer(place, &["status", "--json"]).ok()).flatten();
-        members.find_map(|place| serde_json::from_str(&answer(place)?).ok())
+        let answer = |place: usize| {
+            self.answers(place).then(|| self.administer(place, &["status", "--json", "--partitions"]).ok()).flatten()
+        };
+        // A node that still starts has only a verdict.
+        members.find_map(|place| {
+            serde_json::from_str(&answer(place)?).ok().filter(|status: &Value| status["nodes"].is_array())
+        })
     }
 
     /// Whether the node runs. A stopped process takes questions and answers none.
@@ -353,7 +357,8 @@ pub fn run_stator(plan: &Plan, arguments: &[&str]) -> Result<String, Error> {
     let mut command = Command::new(&plan.program);
     let output = tokio::task::block_in_place(|| command.args(arguments).stdin(Stdio::null()).output());
     let output = output.map_err(Error::machine(format!("run {}", plan.program.display())))?;
-    if output.status.success() {
+    // 3 and 4 are verdicts of `stator status`.
+    if matches!(output.status.code(), Some(0 | 3 | 4)) {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
         Err(Error::Cluster(String::from_utf8_lossy(&output.stderr).trim().to_owned()))

@@ -40,9 +40,9 @@ pub async fn observe(program: PathBuf, roster: Roster, started: Instant, tell: i
 
 async fn status(program: &Path, data: &Path) -> Option<Value> {
     let mut command = tokio::process::Command::new(program);
-    command.args(["status", "--json", "--data"]).arg(data).stdin(Stdio::null()).kill_on_drop(true);
+    command.args(["status", "--json", "--partitions", "--data"]).arg(data).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(ANSWER_MAX, command.output()).await.ok()?.ok()?;
-    serde_json::from_slice(&output.stdout).ok()
+    serde_json::from_slice(&output.stdout).ok().filter(|status: &Value| status["nodes"].is_array())
 }
 
 /// What is new, in words. The first look is not.

@@ -23,6 +23,7 @@ mod triggers;
 
 pub use settings::Settings;
 pub use streams::tail;
+pub use triggers::function_name;
 
 use prometheus_client::registry::Registry;
 use stator_cluster::Node;

@@ -98,7 +98,7 @@ impl Consumer for Triggers {
 }
 
 /// `NAME` of `arn:aws:lambda:REGION:ACCOUNT:function:NAME`, with or without a qualifier.
-fn function_name(arn: &str) -> &str {
+pub fn function_name(arn: &str) -> &str {
     arn.split(':').nth(6).unwrap_or(arn)
 }
 

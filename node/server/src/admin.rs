@@ -1,5 +1,5 @@
 //! Administration over the Unix socket in the data directory: whoever may open it and read the [`Token`] beside it administers the
-//! cluster.
+//! cluster. Some of the calls come through the clients' port, too: [`RemoteCalls`].
 
 mod authority;
 mod conflicts;
@@ -7,12 +7,14 @@ mod insights;
 mod join_secrets;
 mod logs;
 mod regions;
+mod remote;
 mod socket;
 mod status;
 mod tables;
 mod tail;
 mod token;
 
+pub use remote::RemoteCalls;
 pub use socket::{Socket, socket_path};
 pub use status::SILENCE_MAX;
 pub use token::Token;
@@ -20,7 +22,7 @@ pub use token::Token;
 use crate::{access_key, access_key::KeyPair};
 use stator_accelerator::Accelerator;
 use stator_catalog::{Accelerated, AccessKey, CatalogRefusal, Change};
-use stator_cluster::{ChangeError, Node};
+use stator_cluster::{ChangeError, NoMajority, Node};
 use stator_consumers::tail::TailParts;
 use stator_environment::Environment;
 use stator_functions::Runner;
@@ -70,7 +72,12 @@ pub struct Administration {
 
 impl Administration {
     async fn change(&self, change: Change) -> Result<(), Status> {
-        self.node.change(change, self.node.deadline(CHANGE_MAX)).await.map(|_| ()).map_err(|error| refused(&error))
+        self.node.change(change, self.node.deadline(CHANGE_MAX)).await.map(|_| ()).map_err(|error| {
+            match (&error, NoMajority::seen_by(&self.node)) {
+                (ChangeError::DeadlinePassed, Some(missing)) => Status::unavailable(missing.to_string()),
+                _ => refused(&error),
+            }
+        })
     }
 }
 
@@ -91,7 +98,7 @@ impl admin_server::Admin for Administration {
     type TailStream = tail::TailReplies;
 
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<tail::TailReplies>, Status> {
-        self.tail_of(request.into_inner()).await.map(Response::new)
+        self.tail_of(request.into_inner()).await.map(|following| Response::new(following.replies()))
     }
 
     async fn list_keys(&self, _request: Request<ListKeysRequest>) -> Result<Response<ListKeysReply>, Status> {

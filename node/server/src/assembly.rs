@@ -15,6 +15,7 @@ use crate::{
     show,
     shutdown::{Signals, failed},
     sockets::{Sockets, accelerator},
+    waiting::Waiting,
 };
 use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
@@ -32,7 +33,10 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::{
+    sync::{oneshot, watch},
+    task::JoinHandle,
+};
 use tokio_util::sync::CancellationToken;
 
 /// The log can be purged, and a restart is short, only by what is durable in the rows.
@@ -202,6 +206,9 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         &mut opened.registry,
     )?);
     introduce(&network, &standing.member);
+    let mut gateway = node_settings.gateway();
+    files.bound(&mut gateway);
+    let waiting = Waiting::new(&node_settings.data, (&sockets, &tls), &gateway, &standing.member)?;
     let join_policy = Arc::new(JoinPolicy::new(opened.environment.clone()));
     if let Some(listener) = sockets.peers {
         // Before the node starts: a majority of a cluster that starts anew has to hear each other for that.
@@ -225,7 +232,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         consensus_settings: settings.consensus.clone(),
         failure: opened.failure.clone(),
     };
-    let node = start_node(parts, &mut opened, &network).await?;
+    let node = start_node(parts, &mut opened, &network, waiting).await?;
     standing.joined()?;
     node.run("renewal", renewal::take_part(node.clone(), network.clone(), standing.credentials.clone()));
     let links = Links::start(&node, &mut opened.registry);
@@ -236,15 +243,13 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
     let mut background =
         vec![tokio::spawn(following), tokio::spawn(flush_often(opened.rows.clone(), opened.failure.clone()))];
     background.extend(sockets.signpost.map(|signpost| tokio::spawn(signpost.keep())));
-    let mut gateway = node_settings.gateway();
-    files.bound(&mut gateway);
     let (plain, plain_address) = Sockets::plain(is_tls, client_address).await?;
     let opened_parts = (&opened.environment, &mut opened.registry);
     let functions =
         functions::open((&node_settings.functions, is_tls), &node_settings.data, plain_address, &node, opened_parts)?;
     stator_jobs::start(&node, &settings, functions.functions.clone(), &mut opened.registry);
     let memory = node_settings.accelerator.start(&node, network.clone(), &mut opened.registry);
-    let administration = Administration {
+    let administration = Arc::new(Administration {
         node: node.clone(),
         links: links.clone(),
         accelerator: memory.clone(),
@@ -258,16 +263,10 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         is_tls,
         started: opened.environment.clock.elapsed(),
         stopping: CancellationToken::new(),
-    };
-    let socket = Socket::serve(admin_path, administration)?;
-    let edge = serve(
-        gateway,
-        (sockets.clients, tls),
-        (plain, sockets.operators, accelerator),
-        (&links, &memory),
-        (&functions.functions, &functions.logs),
-        (opened.environment, opened.registry),
-    );
+    });
+    let socket = Socket::serve(admin_path, administration.clone())?;
+    let others = (plain, sockets.operators, accelerator);
+    let edge = serve(gateway, (sockets.clients, tls), others, &administration, &functions.functions, opened.registry);
     Ok(Running {
         url,
         endpoint_url,
@@ -320,13 +319,17 @@ async fn start_node(
     parts: NodeParts,
     opened: &mut OpenedParts,
     network: &TonicNetwork,
+    waiting: Waiting,
 ) -> Result<Arc<Node>, ServerError> {
     let mut failure = opened.failure.subscribe();
+    let (show, shown) = oneshot::channel();
+    let answering = async { waiting.answer(shown.await.ok()?).await.err() };
     tokio::select! {
         biased;
         reason = failed(&mut failure) => Err(ServerError::Stopped(reason)),
         reason = network.outcast() => Err(ServerError::Stopped(reason)),
-        node = Node::start(parts, &mut opened.registry) => Ok(node?),
+        node = Node::start(parts, &mut opened.registry, |node| drop(show.send(node.clone()))) => Ok(node?),
+        Some(error) = answering => Err(error),
     }
 }
 

@@ -32,7 +32,7 @@ pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
         Command::Regions { command, target } => ask(regions::run(command, target)),
         Command::JoinSecret { command, wanted, target } => ask(join_secret::run(command, wanted, target)),
         Command::Authority { command, target, json } => ask(authority::run(command, target, json)),
-        Command::Status { target, json } => ask(status::run(target, json)),
+        Command::Status(settings) => return ask(status::run(settings)),
         Command::Insights { table, index, target, top, json } => ask(insights::run(target, table, index, top, json)),
         Command::Logs { function, target, follow, since, filter } => {
             ask(logs::run(target, logs::Wanted { function, filter, since: since.0, follow }))
@@ -46,7 +46,7 @@ pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
 }
 
 /// One question to a running node needs one thread.
-fn ask(question: impl Future<Output = Result<(), ServerError>>) -> Result<(), ServerError> {
+fn ask<T>(question: impl Future<Output = Result<T, ServerError>>) -> Result<T, ServerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(ServerError::io("start the runtime"))?.block_on(question)
 }

@@ -1,12 +1,14 @@
 //! The HTTP edge over this node, and its end.
 
+use crate::{
+    admin::{Administration, RemoteCalls},
+    health::{HealthMetrics, readiness},
+};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use stator_accelerator::{Accelerator, Audience};
-use stator_environment::Environment;
-use stator_gateway::{Gateway, GatewayParts, Port, Settings, Tls};
-use stator_invocation::{Functions, Logs};
-use stator_regions::Links;
+use stator_accelerator::Audience;
+use stator_gateway::{Gateway, GatewayParts, Port, Ready, Settings, Tls};
+use stator_invocation::Functions;
 use std::{net::SocketAddr, sync::Arc};
 use tokio::{net::TcpListener, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
@@ -25,25 +27,28 @@ pub fn serve(
     settings: Settings,
     (listener, tls): (TcpListener, Option<Tls>),
     (plain, operators, accelerator): (Option<TcpListener>, Option<TcpListener>, Option<DaxPort>),
-    (links, memory): (&Arc<Links>, &Arc<Accelerator>),
-    (functions, logs): (&Arc<Functions>, &Arc<Logs>),
-    (environment, registry): (Environment, Registry),
+    administration: &Arc<Administration>,
+    functions: &Arc<Functions>,
+    mut registry: Registry,
 ) -> Edge {
-    let (node, asked) = (links.node(), links.node().clone());
+    let Administration { node, links, accelerator: memory, logs, environment, data, .. } = &**administration;
+    let asked = node.clone();
+    let ready: Ready = Arc::new(move || readiness(&asked));
+    let metrics = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
+    registry.register_collector(Box::new(metrics));
     let gateway = Gateway::new(GatewayParts {
-        environment,
+        environment: environment.clone(),
         door: memory.door(Audience::Http),
         dax_door: memory.door(Audience::Dax),
         accelerators: node.accelerators.clone(),
         tables: node.clone(),
-        ready: Arc::new(move || {
-            if asked.is_ready() { Ok(()) } else { Err("the node does not follow the catalog yet".to_owned()) }
-        }),
+        ready,
         registry: Arc::new(Mutex::new(registry)),
         settings,
         functions: Some(functions.clone()),
         logs: Some(logs.clone()),
         links: Some(links.clone()),
+        administrator: Some(Arc::new(RemoteCalls(administration.clone()))),
     });
     links.serve_clients(gateway.clone());
     let shutdown = CancellationToken::new();

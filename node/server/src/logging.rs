@@ -1,21 +1,29 @@
 //! Logs: text for people or one JSON object a line, to the standard error output.
 
+mod repeats;
+
 use crate::{
     error::ServerError,
     settings::{LogFormat, Logs},
 };
+use repeats::Sparing;
 use std::io::IsTerminal;
 use tracing_subscriber::{EnvFilter, fmt};
 
 /// Begins logging, for the whole process. `level_default` holds if the operator said nothing.
 pub fn start(logs: &Logs, level_default: &str) -> Result<(), ServerError> {
     let level = logs.log_level.as_deref().unwrap_or(level_default);
+    // To openraft every node that stops is an error. What matters of its errors reaches us, and is told in our words.
+    let levels = if level.contains("openraft") { level.to_owned() } else { format!("openraft=off,{level}") };
     let filter =
-        EnvFilter::try_new(level).map_err(|error| ServerError::Usage(format!("--log-level {level}: {error}")))?;
+        EnvFilter::try_new(levels).map_err(|error| ServerError::Usage(format!("--log-level {level}: {error}")))?;
     let builder = fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    match logs.log {
-        LogFormat::Text => builder.with_ansi(std::io::stderr().is_terminal()).init(),
-        LogFormat::Json => builder.json().flatten_event(true).init(),
+    let (log, is_terminal) = (logs.log, std::io::stderr().is_terminal());
+    match log {
+        LogFormat::Text => {
+            builder.with_ansi(is_terminal).event_format(Sparing::new(fmt::format().with_ansi(is_terminal), log)).init();
+        }
+        LogFormat::Json => builder.json().flatten_event(true).map_event_format(|json| Sparing::new(json, log)).init(),
     }
     Ok(())
 }

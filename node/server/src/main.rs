@@ -9,6 +9,7 @@ mod credentials;
 mod edge;
 mod error;
 mod functions;
+mod health;
 mod identity;
 mod logging;
 mod membership;
@@ -20,6 +21,7 @@ mod settings;
 mod show;
 mod shutdown;
 mod sockets;
+mod waiting;
 
 use error::ServerError;
 use std::process::ExitCode;

@@ -10,6 +10,7 @@ pub mod join_secret;
 pub mod regions;
 pub mod secret;
 pub mod size;
+pub mod status;
 pub mod tables;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use clap::{Args, FromArgMatches, Parser, Subcommand, ValueEnum};
 use functions::FunctionSettings;
 use size::Size;
 use stator_format::CLUSTER_FORMAT;
+pub use status::AnyTarget;
 use std::{
     ffi::OsString,
     net::{SocketAddr, ToSocketAddrs},
@@ -62,7 +64,7 @@ pub enum Command {
         #[command(subcommand)]
         command: cluster::NodesCommand,
         #[command(flatten)]
-        target: Target,
+        target: AnyTarget,
     },
     /// Links with other clusters, each a region
     Regions {
@@ -90,14 +92,8 @@ pub enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// What the cluster is made of and how it is doing
-    Status {
-        #[command(flatten)]
-        target: Target,
-        /// For programs
-        #[arg(long)]
-        json: bool,
-    },
+    /// Whether the cluster is well, what to do if not, and what it is made of
+    Status(status::StatusSettings),
     /// Which keys of a table or global index are asked for most, while it has Contributor Insights enabled
     Insights {
         table: String,
@@ -105,7 +101,7 @@ pub enum Command {
         #[arg(long, value_name = "NAME")]
         index: Option<String>,
         #[command(flatten)]
-        target: Target,
+        target: AnyTarget,
         /// Keys of each list
         #[arg(long, default_value = "10", value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=100))]
         top: u64,
@@ -118,7 +114,7 @@ pub enum Command {
     Logs {
         function: String,
         #[command(flatten)]
-        target: Target,
+        target: AnyTarget,
         /// Go on with what it prints until this is interrupted
         #[arg(long, short)]
         follow: bool,
@@ -140,7 +136,7 @@ pub enum Command {
     Tail {
         table: String,
         #[command(flatten)]
-        target: Target,
+        target: AnyTarget,
         /// Where to begin: latest, beginning, or the token with which another tail ended
         #[arg(long, default_value = "latest", value_name = "PLACE")]
         from: String,

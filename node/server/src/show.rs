@@ -60,7 +60,7 @@ pub fn nodes(nodes: &[Node]) {
     let rows = nodes.iter().map(|node| {
         vec![
             node.id.to_string(),
-            state(node).to_owned(),
+            [state(node).to_owned()].into_iter().chain(node.impairments.iter().cloned()).collect::<Vec<_>>().join(", "),
             node.client_address.clone(),
             node.address.clone(),
             if node.zone.is_empty() { "-".to_owned() } else { node.zone.clone() },

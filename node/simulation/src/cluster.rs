@@ -384,7 +384,7 @@ async fn start(parts: NodeParts, settings: &AllSettings, world: Arc<World>) -> R
     let (environment, network) = (parts.environment.clone(), parts.network.clone());
     let functions = Arc::new(Functions::new(world));
     let registry = Arc::new(Mutex::new(Registry::default()));
-    let node = Node::start(parts, &mut Registry::default()).await.map_err(|error| error.to_string())?;
+    let node = Node::start(parts, &mut Registry::default(), |_| ()).await.map_err(|error| error.to_string())?;
     Links::start(&node, &mut Registry::default());
     stator_jobs::start(&node, settings, functions, &mut Registry::default());
     let settings = stator_gateway::Settings {
@@ -409,6 +409,7 @@ async fn start(parts: NodeParts, settings: &AllSettings, world: Arc<World>) -> R
         functions: None,
         logs: None,
         links: None,
+        administrator: None,
     });
     Ok(Started { node, gateway })
 }

@@ -88,8 +88,11 @@ impl From<LogsError> for Wire {
             LogsError::Shared(ApiError::Throttled(_) | ApiError::ThroughputExceeded(_)) => {
                 wire(400, "ThrottlingException", "Rate exceeded".to_owned())
             }
-            LogsError::Shared(ApiError::Internal(_) | ApiError::Unavailable(_)) => {
+            LogsError::Shared(error) if error == ApiError::internal() || error == ApiError::unavailable() => {
                 wire(500, "ServiceUnavailableException", "The service cannot complete the request.".to_owned())
+            }
+            LogsError::Shared(ApiError::Internal(text) | ApiError::Unavailable(text)) => {
+                wire(500, "ServiceUnavailableException", text)
             }
             LogsError::Shared(error) => {
                 let shared = stator_api::Wire::from(error);

@@ -71,8 +71,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node. Returns when its cluster has accepted this start; replicas open after that.
-    pub async fn start(parts: NodeParts, registry: &mut Registry) -> Result<Arc<Node>, ClusterError> {
+    /// Starts a node. Returns when its cluster has accepted this start; replicas open after that. `waits` is shown the node before, as
+    /// that takes for as long as there is no majority.
+    pub async fn start(
+        parts: NodeParts,
+        registry: &mut Registry,
+        waits: impl FnOnce(&Arc<Node>),
+    ) -> Result<Arc<Node>, ClusterError> {
         let NodeParts { node, start, founder, contacts, environment, network, rows, log, settings, .. } = parts;
         let (failure, regions) = (parts.failure, parts.regions);
         let metrics = Arc::new(Metrics::new(registry));
@@ -126,6 +131,7 @@ impl Node {
         let node =
             Arc::new(Node { client, host, router, heartbeats, accelerators, regions, tasks: Mutex::new(Vec::new()) });
         node.spawn_all(watching);
+        waits(&node);
         node.begin(start, founder).await?;
         Ok(node)
     }
@@ -205,7 +211,7 @@ async fn hand_over_to_any(group: &stator_consensus::Group, from: NodeId, alive: 
     let Some((replica, _)) = voters.into_iter().find(|(_, node)| *node != from && alive.contains(node)) else { return };
     match group.transfer(replica, HAND_OVER_MAX).await {
         Ok(()) | Err(ConsensusError::NotLeader { .. }) => {}
-        Err(error) => tracing::warn!(partition = %group.partition(), %error, "leadership could not be handed over"),
+        Err(error) => tracing::info!(partition = %group.partition(), %error, "leadership could not be handed over"),
     }
 }
 

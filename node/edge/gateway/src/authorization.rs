@@ -1,6 +1,6 @@
 //! Refuses what the resource-based policy of a table or stream denies the caller. Everything else is allowed.
 
-use crate::dynamodb::OperationHandler;
+use crate::{dynamodb::OperationHandler, gateway::Gateway, service::Call};
 use parking_lot::Mutex;
 use stator_api::{
     ApiError, Operation,
@@ -59,29 +59,81 @@ impl OperationHandler<'_> {
         self.gateway.owner()?.check(&table.given)
     }
 
+    fn rights(&self) -> Rights<'_> {
+        Rights { gateway: self.gateway, call: self.call }
+    }
+
     /// Refuses what the table's policy denies the caller.
     pub(crate) fn authorize(&self, action: TableAction<'_>) -> Result<(), ApiError> {
+        self.rights().check_table(action.name, &action.table.name, action.index)
+    }
+
+    /// Refuses what the stream's policy denies the caller.
+    pub(crate) fn authorize_stream(&self, table: &TableDescription, stream: StreamLabel) -> Result<(), ApiError> {
+        self.rights().check_stream(self.operation.name(), table, stream)
+    }
+
+    /// Refuses a new policy under which the caller could not put another one.
+    pub(crate) fn check_lockout(&self, policy: &Policy, resource: &str) -> Result<(), ApiError> {
+        let Some(caller) = self.rights().principal(&self.gateway.tables.catalog())? else { return Ok(()) };
+        if policy.denies(&self.rights().policy_request(&caller, "dynamodb:PutResourcePolicy", resource)) {
+            return Err(ApiError::validation(
+                "The new resource-based policy would not let its caller change it in the future. Set \
+                 ConfirmRemoveSelfResourceAccess to true if this is intended",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// What the sender of a request may do.
+#[derive(Clone, Copy)]
+pub struct Rights<'a> {
+    pub(crate) gateway: &'a Gateway,
+    pub(crate) call: &'a Call<'a>,
+}
+
+impl Rights<'_> {
+    /// Refuses an action, such as `GetItem`, that the table's policy denies.
+    pub fn check_table(&self, action: &str, table: &str, index: Option<&str>) -> Result<(), ApiError> {
         let catalog = self.gateway.tables.catalog();
         // Most clusters have none, so this spares most requests the look-up.
         if catalog.resource_policies().is_empty() {
             return Ok(());
         }
-        let Some(table) = catalog.table(&action.table.name) else { return Ok(()) };
+        let Some(table) = catalog.table(table) else { return Ok(()) };
         let Some(policy) = catalog.resource_policies().get(table.id, None) else { return Ok(()) };
         let owner = self.gateway.owner()?;
-        let resource = match action.index {
+        let resource = match index {
             Some(index) => owner.index_arn(&table.name, index),
             None => owner.table_arn(&table.name),
         };
-        self.check_policy(&catalog, policy, action.name, &resource)
+        self.check_policy(&catalog, policy, action, &resource)
     }
 
-    /// Refuses what the stream's policy denies the caller.
-    pub(crate) fn authorize_stream(&self, table: &TableDescription, stream: StreamLabel) -> Result<(), ApiError> {
+    /// Refuses an action that the stream's policy denies.
+    pub fn check_stream(&self, action: &str, table: &TableDescription, stream: StreamLabel) -> Result<(), ApiError> {
         let catalog = self.gateway.tables.catalog();
         let Some(policy) = catalog.resource_policies().get(table.id, Some(stream)) else { return Ok(()) };
         let resource = self.gateway.owner()?.stream_arn(&table.name, &label_text(stream));
-        self.check_policy(&catalog, policy, self.operation.name(), &resource)
+        self.check_policy(&catalog, policy, action, &resource)
+    }
+
+    /// Refuses administration to functions, and what changes the cluster to all but the root key.
+    pub(crate) fn check_administration(&self, name: &str, changes_cluster: bool) -> Result<(), ApiError> {
+        let catalog = self.gateway.tables.catalog();
+        let Some((caller, signed)) = self.principal(&catalog)?.zip(self.call.caller()) else { return Ok(()) };
+        let reason = if catalog.access_keys().get(&signed.access_key).is_none() {
+            "functions do not administer the cluster"
+        } else if changes_cluster && !caller.is_root() {
+            "that takes the root access key, or --data on the machine of a node"
+        } else {
+            return Ok(());
+        };
+        let user = caller.arn();
+        Err(ApiError::AccessDenied(format!(
+            "User: {user} is not authorized to perform: stator:{name} because {reason}"
+        )))
     }
 
     fn check_policy(
@@ -94,7 +146,7 @@ impl OperationHandler<'_> {
         let Some(caller) = self.principal(catalog)? else { return Ok(()) };
         // "The root principal in your Amazon Web Services account can perform DeleteResourcePolicy requests, even if your
         // resource-based policy explicitly denies the root principal's access" (AWS API reference, DeleteResourcePolicy).
-        if self.operation == Operation::DeleteResourcePolicy && caller.is_root() {
+        if name == Operation::DeleteResourcePolicy.name() && caller.is_root() {
             return Ok(());
         }
         let action = format!("dynamodb:{name}");
@@ -104,18 +156,6 @@ impl OperationHandler<'_> {
                  resource-based policy",
                 caller.arn()
             )));
-        }
-        Ok(())
-    }
-
-    /// Refuses a new policy under which the caller could not put another one.
-    pub(crate) fn check_lockout(&self, policy: &Policy, resource: &str) -> Result<(), ApiError> {
-        let Some(caller) = self.principal(&self.gateway.tables.catalog())? else { return Ok(()) };
-        if policy.denies(&self.policy_request(&caller, "dynamodb:PutResourcePolicy", resource)) {
-            return Err(ApiError::validation(
-                "The new resource-based policy would not let its caller change it in the future. Set \
-                 ConfirmRemoveSelfResourceAccess to true if this is intended",
-            ));
         }
         Ok(())
     }

@@ -8,7 +8,6 @@ mod requests;
 mod serve;
 
 pub(crate) use attribute_lists::AttributeLists;
-pub(crate) use connection::WrongSignatures;
 
 /// The service in metrics and log.
 const SERVICE: &str = "dax";

@@ -1,12 +1,13 @@
 //! The gateway: its dependencies, and what happens to every request, whichever service it is for.
 
 use crate::{
+    admin::Administrator,
     admission::{Budget, Reservation},
     authentication::Authenticator,
     authorization::{Peer, PolicyCache},
     body::RequestBody,
     browsers::{BrowserPolicy, Verdict},
-    dax::{AttributeLists, WrongSignatures},
+    dax::AttributeLists,
     dynamodb::DynamoDb,
     metrics::Metrics,
     receive::ReceivedRequest,
@@ -52,6 +53,8 @@ pub struct GatewayParts {
     pub logs: Option<Arc<Logs>>,
     /// `None`: there are no other regions.
     pub links: Option<Arc<Links>>,
+    /// `None`: administration knows no operation.
+    pub administrator: Option<Arc<dyn Administrator>>,
 }
 
 /// The HTTP edge of one node.
@@ -61,7 +64,6 @@ pub struct Gateway {
     pub(crate) dax_door: Arc<dyn Door>,
     pub(crate) accelerators: Arc<Accelerators>,
     pub(crate) attribute_lists: AttributeLists,
-    pub(crate) wrong_signatures: WrongSignatures,
     pub(crate) coordinator: Coordinator,
     pub(crate) tables: Arc<dyn Tables>,
     pub(crate) ready: Ready,
@@ -71,6 +73,7 @@ pub struct Gateway {
     pub(crate) functions: Option<Arc<Functions>>,
     pub(crate) logs: Option<Arc<Logs>>,
     pub(crate) links: Option<Arc<Links>>,
+    pub(crate) administrator: Option<Arc<dyn Administrator>>,
     pub(crate) authenticator: Authenticator,
     pub(crate) policies: PolicyCache,
     browsers: BrowserPolicy,
@@ -95,6 +98,7 @@ impl Gateway {
             functions,
             logs,
             links,
+            administrator: parts.administrator,
             authenticator: Authenticator::new(settings.authentication, tables.clone(), environment.clock.clone()),
             policies: PolicyCache::default(),
             browsers: BrowserPolicy::new(&settings),
@@ -107,7 +111,6 @@ impl Gateway {
             dax_door: parts.dax_door,
             accelerators: parts.accelerators,
             attribute_lists: AttributeLists::new(door.clone(), tables.clone()),
-            wrong_signatures: WrongSignatures::default(),
             environment,
             door,
             tables,

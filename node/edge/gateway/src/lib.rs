@@ -7,6 +7,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod accelerator;
+mod admin;
 mod admission;
 mod authentication;
 mod authorization;
@@ -43,8 +44,10 @@ mod tests;
 mod tls;
 mod transactions;
 
+pub use admin::{ADMIN_REQUEST_BYTES_MAX, ADMIN_TARGET_PREFIX, AdminOperation, Administrator};
+pub use authorization::Rights;
 pub use error::GatewayError;
 pub use gateway::{Gateway, GatewayParts, Ready};
 pub use serve::Port;
 pub use settings::{Authentication, Settings};
-pub use tls::{Tls, TlsSettings};
+pub use tls::{Tls, TlsSettings, provider};

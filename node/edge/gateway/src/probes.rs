@@ -19,24 +19,24 @@ impl Gateway {
         let id = &self.ids.next();
         match head.uri.path() {
             // The text is that of DynamoDB's own endpoint: load balancers look for it.
-            "/" => {
+            "/" if !self.settings.is_starting => {
                 let catalog = self.tables.catalog();
                 let region = catalog.identity().map_or("us-east-1", |identity| &identity.region);
                 let healthy = format!("healthy: dynamodb.{region}.amazonaws.com ");
                 reply::text(StatusCode::OK, healthy, id)
             }
             "/healthz" => reply::text(StatusCode::OK, "ok\n", id),
-            "/readyz" => match (self.ready)() {
-                Ok(()) => reply::text(StatusCode::OK, "ready\n", id),
-                Err(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"), id),
-            },
             // Where clients that spread their load find all nodes from any one (`stator-client`).
-            "/nodes" => {
+            "/nodes" if !self.settings.is_starting => {
                 let catalog = self.tables.catalog();
                 let nodes: Vec<&str> =
                     Accelerated(&catalog).storing_nodes().map(|node| node.info.client_address.as_str()).collect();
                 reply::text(StatusCode::OK, serde_json::json!({ "nodes": nodes }).to_string(), id)
             }
+            "/" | "/nodes" | "/readyz" => match (self.ready)() {
+                Ok(()) => reply::text(StatusCode::OK, "ready\n", id),
+                Err(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"), id),
+            },
             "/metrics" if peer.is_operator || !self.settings.metrics_for_operators_only => {
                 let mut text = String::new();
                 if prometheus_client::encoding::text::encode(&mut text, &self.registry.lock()).is_err() {

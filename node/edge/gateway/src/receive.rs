@@ -47,7 +47,11 @@ impl Gateway {
         client: &ClientConnection,
     ) -> Result<ReceivedRequest, CloseConnection> {
         let headers = self.authenticator.headers(head);
-        let claim = self.authenticator.claim(head, &headers, self.environment.clock.wall_ms());
+        let claim = match self.settings.is_starting {
+            // It may not know the access keys yet. This tells no more than `/readyz`.
+            true => Err((self.ready)().err().map_or_else(ApiError::unavailable, ApiError::Unavailable)),
+            false => self.authenticator.claim(head, &headers, self.environment.clock.wall_ms()),
+        };
         if let Ok(None) = claim {
             client.mark_known();
         }

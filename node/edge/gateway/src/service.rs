@@ -2,6 +2,7 @@
 
 use crate::{
     accelerator::Accelerator,
+    admin::Admin,
     authorization::Peer,
     body::BODY_BYTES_MAX,
     dynamodb::DynamoDb,
@@ -134,7 +135,7 @@ impl Gateway {
         }
         if !client.peer.is_operator {
             // DynamoDB claims all that the others leave, so it is the last.
-            services![Lambda, Logs, Scaling, Accelerator, OtherService, DynamoDb];
+            services![Lambda, Logs, Scaling, Accelerator, Admin, OtherService, DynamoDb];
         }
         Ok(self.answer_probe(head, client.peer).await)
     }
@@ -186,7 +187,9 @@ impl Gateway {
         let (error, mut response) = match outcome {
             Ok(response) => (None, response),
             Err(error) => {
-                let (name, response) = service.refuse(self, error);
+                let refusal = service.refuse(self, error);
+                let missing = self.what_is_missing(call, refusal.1.status().as_u16());
+                let (name, response) = missing.map_or(refusal, |missing| service.refuse(self, missing.into()));
                 (Some(name), response)
             }
         };
@@ -211,6 +214,18 @@ impl Gateway {
             sent_bytes: response.body().len(),
         });
         response
+    }
+
+    /// For a request that failed on this side while nodes are missing: an error of the same status that names them. They are asked for
+    /// here, as the many places that wait for a group know only that their time is over.
+    pub(crate) fn what_is_missing(&self, call: &Call<'_>, status: u16) -> Option<ApiError> {
+        let error = match status {
+            500 => ApiError::Internal,
+            503 => ApiError::Unavailable,
+            _ => return None,
+        };
+        call.admitted().ok()?;
+        Some(error(self.administrator.as_ref()?.no_majority()?.to_string()))
     }
 
     /// Notes in metrics and log how a request was answered.

@@ -17,6 +17,8 @@ pub enum Authentication {
 pub struct Settings {
     /// Whose requests are served. Default: those of the cluster's access keys.
     pub authentication: Authentication,
+    /// Whether the node still waits for its cluster: it answers probes, and refuses all else with the reason. Default no.
+    pub is_starting: bool,
     /// Whether clients come over TLS. Then only functions on this machine come without, and what they say crosses no network: it is
     /// as secure. Default no.
     pub clients_use_tls: bool,
@@ -59,6 +61,7 @@ impl Default for Settings {
     fn default() -> Settings {
         Settings {
             authentication: Authentication::Verify,
+            is_starting: false,
             clients_use_tls: false,
             connections_max: 20_000,
             strangers_max: 1_000,

@@ -82,7 +82,7 @@ impl Tls {
 
 /// Ring's algorithms. None of them is meant for the time after quantum computers, hence the deprecation; those that are build for minutes.
 #[allow(deprecated)]
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

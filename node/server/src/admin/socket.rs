@@ -2,16 +2,21 @@
 
 use super::{Administration, Token};
 use crate::error::ServerError;
-use futures::stream;
+use futures::{FutureExt, TryFutureExt, future, stream};
+use http::{Request, Response};
+use stator_environment::{BoxFuture, Random};
 use stator_proto::admin::admin_server::AdminServer;
 use std::{
     fs::{self, Permissions},
     io,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 use tokio::{net::UnixListener, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
+use tonic::{Status, body::Body};
+use tower::{ServiceExt, service_fn};
 
 /// Its name in the data directory.
 const SOCKET: &str = "admin.sock";
@@ -39,23 +44,51 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// The directory's lock is held: a socket that lies there is left over from a process that is gone.
-    pub fn serve(path: PathBuf, administration: Administration) -> Result<Socket, ServerError> {
+    pub fn serve(path: PathBuf, administration: Arc<Administration>) -> Result<Socket, ServerError> {
+        let token = Token::make(&path, &*administration.environment.random)?;
+        let stopping = administration.stopping.clone();
+        let server = AdminServer::from_arc(administration);
+        Socket::listen(path, stopping, move |call| {
+            let (checked, server) = (token.check(call.headers()), server.clone());
+            Box::pin(async move {
+                checked?;
+                let Ok(response) = server.oneshot(call).await;
+                Ok(response)
+            })
+        })
+    }
+
+    /// Answers every call with the reason why the node does not serve, until it has `started`.
+    pub fn refuse(
+        path: PathBuf,
+        random: &dyn Random,
+        started: CancellationToken,
+        reason: impl Fn() -> String + Clone + Send + 'static,
+    ) -> Result<(), ServerError> {
+        let token = Token::make(&path, random)?;
+        let refusal = move |call: Request<Body>| token.check(call.headers()).and(Err(Status::unavailable(reason())));
+        Socket::listen(path, started, move |call| Box::pin(future::ready(refusal(call)))).map(drop)
+    }
+
+    /// The directory's lock is held: a socket that lies there is left over from a process that is gone, or from the start.
+    fn listen(
+        path: PathBuf,
+        stopping: CancellationToken,
+        answer: impl Fn(Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> + Clone + Send + 'static,
+    ) -> Result<Socket, ServerError> {
         let failed = || ServerError::io(format!("listen for administration on {}", path.display()));
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed()(error)),
             _ => {}
         }
-        let token = Token::make(&path, &*administration.environment.random)?;
         let listener = UnixListener::bind(&path).map_err(failed())?;
         fs::set_permissions(&path, Permissions::from_mode(0o600)).map_err(failed())?;
         let incoming = stream::unfold(listener, |listener| async {
             let accepted = listener.accept().await.map(|(stream, _)| stream);
             Some((accepted, listener))
         });
-        let stopping = administration.stopping.clone();
         let stopped = stopping.clone().cancelled_owned();
-        let service = AdminServer::with_interceptor(administration, move |call| token.check(call));
+        let service = service_fn(move |call| answer(call).unwrap_or_else(Status::into_http).never_error());
         let serving = tokio::spawn(async move {
             let server = tonic::transport::Server::builder();
             if let Err(error) = server.serve_with_incoming_shutdown(service, incoming, stopped).await {

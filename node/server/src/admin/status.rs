@@ -1,7 +1,7 @@
 //! The cluster's state, gathered from the catalog and from what each node that lives says of itself.
 
 use super::Administration;
-use crate::show;
+use crate::{health, show};
 use futures::future::join_all;
 use stator_accelerator::Figures;
 use stator_catalog::{Accelerated, Authorities, Catalog, PartitionDescription, Role, TableDescription};
@@ -12,7 +12,6 @@ use stator_proto::admin::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
     time::Duration,
 };
 
@@ -60,7 +59,8 @@ impl Administration {
             uptime_seconds: self.environment.clock.elapsed().saturating_sub(self.started).as_secs(),
             nodes: catalog.joined_nodes().map(|node| seen.node(&catalog, node)).collect(),
             tables: catalog.tables().map(|description| seen.table(&catalog, description, &partitions)).collect(),
-            warnings: self.warnings(&catalog, seen.warnings(&catalog, &partitions, &self.data)),
+            warnings: self.warnings(&catalog),
+            failing_functions: health::failing_functions(&catalog),
             storage: Some(self.storage(own)),
             from_memory: Some(from_memory(self.accelerator.figures())),
             partitions: if request.without_partitions { Vec::new() } else { partitions },
@@ -83,8 +83,9 @@ impl Administration {
         Seen { alive, heard_ago: self.node.heard_ago(), reports, replicas }
     }
 
-    /// With what is wrong on this node itself, and with what waits for somebody.
-    fn warnings(&self, catalog: &Catalog, mut warnings: Vec<String>) -> Vec<String> {
+    /// What is wrong on this node itself, and what waits for somebody.
+    fn warnings(&self, catalog: &Catalog) -> Vec<String> {
+        let mut warnings = Vec::new();
         if Authorities::of(catalog).renewal().is_some() {
             let shows = show::command("authority", &self.data);
             warnings.push(format!("the certificate authority is being replaced: {shows} shows for whom that waits"));
@@ -94,13 +95,11 @@ impl Administration {
     }
 
     fn storage(&self, own: Option<&Report>) -> Storage {
-        // Figures for people: what cannot be read is shown as nothing.
-        let free_bytes = rustix::fs::statvfs(&self.data).map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
         let memory = self.rows.memory();
         Storage {
             log_bytes: own.map_or(0, |report| report.log_bytes),
             rows_bytes: own.map_or(0, |report| report.rows_bytes),
-            free_bytes,
+            free_bytes: health::free_bytes(&self.data),
             memory_max_bytes: self.memory_bytes,
             cache_bytes: memory.cache_bytes,
             write_buffers_bytes: memory.write_buffer_bytes,
@@ -128,6 +127,7 @@ impl Seen {
             leaders: replicas.iter().filter(|replica| replica.leads).count() as u64,
             start_counter: node.info.start_counter,
             accelerator: !Accelerated(catalog).stores(node.id),
+            impairments: Vec::new(),
         }
     }
 
@@ -187,23 +187,6 @@ impl Seen {
             }
         });
         replicas.collect()
-    }
-
-    /// `data`: the directory of this node, which is to be asked for what helps.
-    fn warnings(&self, catalog: &Catalog, partitions: &[Partition], data: &Path) -> Vec<String> {
-        let is_gone = |node: &NodeId| self.heard_ago.get(node).is_some_and(|ago| *ago > SILENCE_MAX);
-        let gone = catalog.joined_nodes().map(|node| node.id).filter(is_gone).map(|node| {
-            let remove = show::command(&format!("nodes remove {node}"), data);
-            format!("node {node} does not answer: start it again, or give it up with {remove}")
-        });
-        let leaderless = partitions.iter().filter(|partition| partition.leader == 0).count();
-        let leaderless = match leaderless {
-            0 => None,
-            count => Some(format!(
-                "partitions without a leader now: {count}. Each elects one within seconds if more than half of its replicas are up"
-            )),
-        };
-        gone.chain(leaderless).collect()
     }
 }
 

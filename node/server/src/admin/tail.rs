@@ -5,6 +5,7 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use prost::Message;
 use stator_api::{
     arn::Owner,
     operation::streams::{RecordSource, write_record},
@@ -21,11 +22,16 @@ use tonic::Status;
 
 /// Where no record comes, the node says so often that it is there.
 const QUIET_MAX: Duration = Duration::from_secs(5);
+/// How long a call at the clients' port waits for its first records, which a node's stop waits for; and then for more.
+const POLL_MAX: Duration = Duration::from_secs(3);
+const POLL_LINGER: Duration = Duration::from_millis(100);
+/// With so much it takes no more.
+const POLL_BYTES_MAX: usize = 4 << 20;
 
 pub(super) type TailReplies = BoxStream<'static, Result<TailReply, Status>>;
 
 impl Administration {
-    pub(super) async fn tail_of(&self, request: TailRequest) -> Result<TailReplies, Status> {
+    pub(super) async fn tail_of(&self, request: TailRequest) -> Result<Following, Status> {
         let from = match request.place {
             Some(Place::ResumeToken(token)) => {
                 TailFrom::Place(token.parse().map_err(|error| Status::invalid_argument(format!("{token}: {error}")))?)
@@ -40,16 +46,12 @@ impl Administration {
         let identity = catalog.identity().ok_or_else(|| Status::unavailable("the cluster is not made yet"))?;
         let owner = Owner { region: identity.region.clone(), account_id: identity.account_id.clone() };
         let (environment, stopping) = (self.environment.clone(), self.stopping.clone());
-        let following = Following { tail, owner, environment, stopping, has_begun: false };
-        let replies = stream::try_unfold(following, |mut following| async move {
-            Ok(following.next().await?.map(|reply| (reply, following)))
-        });
-        Ok(replies.boxed())
+        Ok(Following { tail, owner, environment, stopping, has_begun: false })
     }
 }
 
-struct Following {
-    tail: Tail,
+pub(super) struct Following {
+    pub tail: Tail,
     owner: Owner,
     environment: Environment,
     /// The node stops: the socket waits for whatever is under way.
@@ -58,6 +60,31 @@ struct Following {
 }
 
 impl Following {
+    pub fn replies(self) -> TailReplies {
+        let replies = stream::try_unfold(self, |mut following| async move {
+            Ok(following.next().await?.map(|reply| (reply, following)))
+        });
+        replies.boxed()
+    }
+
+    /// The replies to a call that cannot go on for ever: waits a little for records, and takes those that come right behind them.
+    pub async fn some_replies(mut self) -> Result<Vec<TailReply>, Status> {
+        let (mut replies, mut bytes, environment) = (Vec::new(), 0, self.environment.clone());
+        let mut until = environment.clock.elapsed() + POLL_MAX;
+        while bytes < POLL_BYTES_MAX {
+            let left = until.saturating_sub(environment.clock.elapsed());
+            let Some(next) = environment.timeout(left, self.next()).await else { break };
+            let Some(reply) = next? else { return Ok(replies) };
+            if !reply.records.is_empty() {
+                until = until.min(environment.clock.elapsed() + POLL_LINGER);
+            }
+            bytes += reply.encoded_len();
+            replies.push(reply);
+        }
+        replies.push(TailReply { call_again: true, ..self.quiet() });
+        Ok(replies)
+    }
+
     async fn next(&mut self) -> Result<Option<TailReply>, Status> {
         if !self.has_begun {
             self.has_begun = true;

@@ -4,6 +4,7 @@
 //! their sight.
 
 use crate::{admission::hash, error::ServerError, identity::replace};
+use http::HeaderMap;
 use stator_environment::Random;
 use std::{fs, io, path::Path};
 use tonic::{
@@ -38,11 +39,11 @@ impl Token {
     }
 
     /// Lets a call pass that bears it.
-    pub fn check(&self, call: Request<()>) -> Result<Request<()>, Status> {
+    pub fn check(&self, headers: &HeaderMap) -> Result<(), Status> {
         // As hashes: how long it takes to compare them tells nothing.
-        let shown = call.metadata().get(HEADER).and_then(|shown| shown.to_str().ok());
+        let shown = headers.get(HEADER).and_then(|shown| shown.to_str().ok());
         if shown.map(hash) == self.0.to_str().ok().map(hash) {
-            return Ok(call);
+            return Ok(());
         }
         Err(Status::unauthenticated(format!("administration asks for the token in {FILE} in the data directory")))
     }
@@ -67,9 +68,10 @@ mod tests {
         let socket = data.path().join("socket");
         let old = Token::make(&socket, &*random).expect("written");
         let token = Token::make(&socket, &*random).expect("written");
-        let call = |mut shown: Token| token.check(shown.call(Request::new(())).expect("it only adds"));
+        let call =
+            |mut shown: Token| token.check(shown.call(Request::new(())).expect("it only adds").metadata().as_ref());
         assert!(call(Token::read(&socket).expect("readable")).is_ok());
-        for refused in [call(old), token.check(Request::new(()))] {
+        for refused in [call(old), token.check(&HeaderMap::new())] {
             assert_eq!(refused.expect_err("refused").code(), tonic::Code::Unauthenticated);
         }
     }

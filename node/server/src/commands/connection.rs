@@ -1,23 +1,38 @@
-//! The way to a running node: the socket in its data directory.
+//! The way to a running node: the socket in its data directory, or its port for clients.
+
+mod remote;
+mod trust;
 
 use crate::{
     admin::{Token, socket_path},
     error::ServerError,
-    settings::{Target, data_directory},
+    settings::{AnyTarget, Target, data_directory},
 };
 use hyper_util::rt::TokioIo;
 use stator_proto::admin::{DiscoverRequest, admin_client::AdminClient};
 use std::{io, time::Duration};
 use tokio::net::UnixStream;
-use tonic::{Status, service::interceptor::InterceptedService, transport::Endpoint};
-use tower::service_fn;
+use tonic::{Status, body::Body, service::interceptor::InterceptedService, transport::Endpoint};
+use tower::{ServiceExt, service_fn, util::BoxService};
 
-/// To a node, with its token in every call.
-pub type Channel = InterceptedService<tonic::transport::Channel, Token>;
+/// To a node, with its token or a signature in every call.
+pub type Channel = BoxService<http::Request<Body>, http::Response<Body>, Status>;
 
 /// Longer than the node itself tries.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 const REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// Connects to a node, wherever it is.
+pub async fn reach(target: &AnyTarget) -> Result<AdminClient<Channel>, ServerError> {
+    match target.endpoint() {
+        Some(url) => remote::channel(&url).map(client),
+        None => connect(&target.here).await,
+    }
+}
+
+fn client(channel: Channel) -> AdminClient<Channel> {
+    AdminClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX)
+}
 
 /// Connects to the node of that data directory.
 pub async fn connect(target: &Target) -> Result<AdminClient<Channel>, ServerError> {
@@ -48,7 +63,11 @@ pub async fn connect(target: &Target) -> Result<AdminClient<Channel>, ServerErro
         .connect_with_connector(connector)
         .await
         .map_err(|error| ServerError::Administration(error.to_string()))?;
-    Ok(AdminClient::with_interceptor(channel, token).max_decoding_message_size(REPLY_BYTES_MAX))
+    let channel = InterceptedService::new(channel, token).map_response(|response| response.map(Body::new));
+    // Never UNAVAILABLE, which is a node's own word.
+    let silent =
+        |error| Status::unknown(format!("the node does not answer: {}", Status::from_error(Box::new(error)).message()));
+    Ok(client(channel.map_err(silent).boxed()))
 }
 
 /// Where clients find the node, and its region.

@@ -17,7 +17,7 @@ const THREADS: usize = 2;
 const SEGMENT_BYTES: u64 = 16 << 20;
 
 pub fn run(settings: DevSettings) -> Result<(), ServerError> {
-    logging::start(&settings.logs, "warn,openraft=error")?;
+    logging::start(&settings.logs, "warn")?;
     let accelerator = settings.accelerator.accelerator.map(|address| ("--accelerator", address));
     for (flag, address) in [Some(("--listen", settings.listen)), accelerator].into_iter().flatten() {
         if !address.ip().is_loopback() {

@@ -1,7 +1,7 @@
 //! `stator insights TABLE`: which keys are asked for most.
 
-use super::connection::{connect, told};
-use crate::{error::ServerError, settings::Target, show};
+use super::connection::{reach, told};
+use crate::{error::ServerError, settings::AnyTarget, show};
 use serde_json::json;
 use stator_proto::admin::{InsightsReply, InsightsRequest, contributor::List};
 
@@ -13,14 +13,14 @@ const LISTS: [(List, &str); 4] = [
 ];
 
 pub async fn run(
-    target: Target,
+    target: AnyTarget,
     table: String,
     index: Option<String>,
     most: u64,
     is_json: bool,
 ) -> Result<(), ServerError> {
     let request = InsightsRequest { table, index: index.unwrap_or_default(), most };
-    let reply = connect(&target).await?.insights(request).await.map_err(told)?.into_inner();
+    let reply = reach(&target).await?.insights(request).await.map_err(told)?.into_inner();
     if is_json {
         show::line(&as_json(&reply));
     } else {

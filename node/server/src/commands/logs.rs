@@ -1,7 +1,7 @@
 //! `stator logs FUNCTION`: what a function has printed, and what it prints.
 
-use super::connection::{Channel, connect, told};
-use crate::{error::ServerError, settings::Target, show};
+use super::connection::{Channel, reach, told};
+use crate::{error::ServerError, settings::AnyTarget, show};
 use stator_proto::admin::{FindLogsRequest, LogEvent, admin_client::AdminClient};
 use std::{
     collections::BTreeMap,
@@ -21,8 +21,8 @@ pub struct Wanted {
     pub follow: bool,
 }
 
-pub async fn run(target: Target, wanted: Wanted) -> Result<(), ServerError> {
-    let mut client = connect(&target).await?;
+pub async fn run(target: AnyTarget, wanted: Wanted) -> Result<(), ServerError> {
+    let mut client = reach(&target).await?;
     let since_ms = u64::try_from(wanted.since.as_millis()).unwrap_or(u64::MAX);
     let begin_ms = now_ms().saturating_sub(since_ms);
     let mut shown = Shown { begin_ms, latest_ms: begin_ms, ids: BTreeMap::new() };

@@ -1,15 +1,15 @@
 //! `stator nodes`: who belongs to the cluster.
 
-use super::connection::{connect, told};
+use super::connection::{reach, told};
 use crate::{
     error::ServerError,
-    settings::{Target, cluster::NodesCommand},
+    settings::{AnyTarget, cluster::NodesCommand},
     show,
 };
 use stator_proto::admin::{ListNodesRequest, RemoveNodeRequest};
 
-pub async fn run(command: NodesCommand, target: Target) -> Result<(), ServerError> {
-    let mut admin = connect(&target).await?;
+pub async fn run(command: NodesCommand, target: AnyTarget) -> Result<(), ServerError> {
+    let mut admin = reach(&target).await?;
     match command {
         NodesCommand::List => {
             let nodes = admin.list_nodes(ListNodesRequest {}).await.map_err(told)?.into_inner().nodes;

@@ -21,7 +21,7 @@ const DAX_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST),
 
 /// `stores_nothing`: `stator accelerator`.
 pub fn run(mut settings: StartSettings, stores_nothing: bool) -> Result<(), ServerError> {
-    logging::start(&settings.logs, "info,openraft=error")?;
+    logging::start(&settings.logs, "info")?;
     if stores_nothing {
         // It is there for these clients.
         settings.accelerator.accelerator.get_or_insert(DAX_ADDRESS);

@@ -1,27 +1,84 @@
-//! `stator status`: the cluster at a glance, or as JSON.
+//! `stator status`: whether the cluster is well, what to do if not, and the cluster at a glance; or all that as JSON.
 
-use super::connection::{connect, told};
+mod verdict;
+
+use super::connection::{reach, told};
 use crate::{
     error::ServerError,
-    settings::{Target, size::Size},
+    settings::{AnyTarget, size::Size, status::StatusSettings},
     show,
 };
 use serde_json::{Value, json};
+use stator_environment::Environment;
 use stator_proto::admin::{Partition, Replica, StatusReply, StatusRequest, Table, replica::Role};
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    io::{self, IsTerminal, Write},
+    process::ExitCode,
+    time::Duration,
+};
+use tonic::Code;
+use verdict::Verdict;
 
-pub async fn run(target: Target, is_json: bool) -> Result<(), ServerError> {
-    let request = StatusRequest { without_partitions: false };
-    let status = connect(&target).await?.status(request).await.map_err(told)?.into_inner();
-    if is_json {
-        show::line(&as_json(&status).to_string());
-    } else {
-        print(&status);
+const WATCH_EVERY: Duration = Duration::from_secs(2);
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+
+pub async fn run(settings: StatusSettings) -> Result<ExitCode, ServerError> {
+    let (mut before, clock) = (String::new(), Environment::system().clock);
+    loop {
+        let (verdict, status) = match ask(&settings.target).await {
+            // Who watches wants to see the node come back.
+            Err(error) if settings.watch && error.exit_code() == 1 => (Verdict::unknown(error.to_string()), None),
+            asked => asked?,
+        };
+        let (head, now) = (verdict.to_string(), show::date(clock.wall_ms()));
+        let is_log = settings.watch && !io::stdout().is_terminal();
+        let written = match (settings.json, settings.watch) {
+            (true, _) => writeln!(io::stdout(), "{}", with_verdict(&verdict, status.as_ref(), settings.partitions)),
+            _ if is_log && head == before => Ok(()),
+            _ if is_log => writeln!(io::stdout(), "{now} {head}"),
+            (_, true) => writeln!(io::stdout(), "{CLEAR_SCREEN}{now} {head}"),
+            (_, false) => writeln!(io::stdout(), "{head}"),
+        };
+        if let Some(status) = status.filter(|_| !settings.json && !is_log) {
+            print(&status, settings.partitions);
+        }
+        // Whoever read the output may have enough.
+        if !settings.watch || written.is_err() {
+            return Ok(ExitCode::from(verdict.health as u8));
+        }
+        before = head;
+        tokio::time::sleep(WATCH_EVERY).await;
     }
-    Ok(())
 }
 
-fn print(status: &StatusReply) {
+/// A node that waits for its cluster has no status, and says why.
+async fn ask(target: &AnyTarget) -> Result<(Verdict, Option<StatusReply>), ServerError> {
+    let command = |words: &str| match (target.endpoint(), &target.here.data) {
+        (Some(url), _) => format!("`stator {words} --endpoint {url}`"),
+        (None, Some(data)) => show::command(words, data),
+        (None, None) => format!("`stator {words}`"),
+    };
+    match reach(target).await?.status(StatusRequest { without_partitions: false }).await {
+        Ok(status) => Ok((Verdict::of(status.get_ref(), &command), Some(status.into_inner()))),
+        Err(refusal) if refusal.code() == Code::Unavailable => Ok((Verdict::starting(refusal.message()), None)),
+        Err(refusal) => Err(told(refusal)),
+    }
+}
+
+fn with_verdict(verdict: &Verdict, status: Option<&StatusReply>, with_partitions: bool) -> Value {
+    let mut all = status.map_or_else(|| json!({}), as_json);
+    all["verdict"] = json!(verdict.health.name());
+    all["summary"] = json!(verdict.summary);
+    all["warnings"] = json!(verdict.warnings);
+    if let Some(all) = all.as_object_mut().filter(|_| !with_partitions) {
+        all.remove("partitions");
+    }
+    all
+}
+
+fn print(status: &StatusReply, with_partitions: bool) {
+    show::line("");
     show::line(&format!(
         "cluster {} in {}, account {}; asked node {}, version {}, up {}",
         status.cluster_id,
@@ -37,12 +94,11 @@ fn print(status: &StatusReply) {
     });
     if let Some(storage) = &status.storage {
         show::line(&format!(
-            "this node: log {}, rows {}, free on disk {}; cache {}, of which {} wait to be written, memory at most {}",
+            "this node: log {}, rows {}, free on disk {}; cache {}, memory at most {}",
             Size(storage.log_bytes),
             Size(storage.rows_bytes),
             Size(storage.free_bytes),
             Size(storage.cache_bytes),
-            Size(storage.write_buffers_bytes),
             Size(storage.memory_max_bytes)
         ));
     }
@@ -56,14 +112,13 @@ fn print(status: &StatusReply) {
             Size(from_memory.bytes)
         ));
     }
-    for warning in &status.warnings {
-        show::line(&format!("WARNING: {warning}"));
-    }
     show::line("");
     show::nodes(&status.nodes);
     tables(&status.tables);
-    let heads = ["PARTITION", "TABLE", "EPOCH", "LEADER", "REPLICAS ON NODES", "LAG", "ITEMS", "SIZE"];
-    section(&heads, status.partitions.iter().map(partition).collect());
+    if with_partitions {
+        let heads = ["PARTITION", "TABLE", "EPOCH", "LEADER", "REPLICAS ON NODES", "LAG", "ITEMS", "SIZE"];
+        section(&heads, status.partitions.iter().map(partition).collect());
+    }
 }
 
 /// With a column for each consumer that is at work for one of them.
@@ -120,7 +175,7 @@ fn as_json(status: &StatusReply) -> Value {
             "id": node.id, "peer_address": node.address, "client_address": node.client_address, "zone": node.zone,
             "version": node.version, "alive": node.alive, "replicas": node.replicas, "leaders": node.leaders,
             "starts": node.start_counter, "heard_ms_ago": node.heard_ms_ago,
-            "accelerator": node.accelerator,
+            "accelerator": node.accelerator, "impairments": node.impairments,
         })
     });
     let tables = status.tables.iter().map(|table| {
@@ -139,6 +194,12 @@ fn as_json(status: &StatusReply) -> Value {
             "replicas": replicas_as_json(&partition.replicas),
         })
     });
+    let failing = status.failing_functions.iter().map(|failing| {
+        json!({
+            "function": failing.function, "table": failing.table, "mapping": failing.mapping,
+            "reason": failing.reason().as_str_name().to_lowercase(),
+        })
+    });
     let (storage, from_memory) = (status.storage.unwrap_or_default(), status.from_memory.unwrap_or_default());
     json!({
         "cluster_id": status.cluster_id, "region": status.region, "account_id": status.account_id,
@@ -146,7 +207,7 @@ fn as_json(status: &StatusReply) -> Value {
         "catalog_leader": some(status.catalog_leader), "catalog_applied_index": status.catalog_applied_index,
         "catalog_replicas": replicas_as_json(&status.catalog_replicas),
         "nodes": nodes.collect::<Vec<_>>(), "tables": tables.collect::<Vec<_>>(),
-        "partitions": partitions.collect::<Vec<_>>(), "warnings": status.warnings,
+        "partitions": partitions.collect::<Vec<_>>(), "failing_functions": failing.collect::<Vec<_>>(),
         "storage": {
             "log_bytes": storage.log_bytes, "rows_bytes": storage.rows_bytes, "free_bytes": storage.free_bytes,
             "cache_bytes": storage.cache_bytes, "write_buffers_bytes": storage.write_buffers_bytes,

@@ -1,7 +1,7 @@
 //! `stator tail TABLE`: the records of a table's stream as they come, a line of JSON each.
 
-use super::connection::{connect, told};
-use crate::{error::ServerError, settings::Target, shutdown::Signals};
+use super::connection::{reach, told};
+use crate::{error::ServerError, settings::AnyTarget, shutdown::Signals};
 use stator_proto::admin::{
     StreamRecord, TailRequest,
     tail_request::{Place, Start},
@@ -23,22 +23,33 @@ pub struct Wanted {
     pub limit: Option<u64>,
 }
 
-pub async fn run(target: Target, wanted: Wanted) -> Result<(), ServerError> {
-    let mut client = connect(&target).await?;
+pub async fn run(target: AnyTarget, wanted: Wanted) -> Result<(), ServerError> {
+    let mut client = reach(&target).await?;
     let mut signals = Signals::listen()?;
     let place = match wanted.from.as_str() {
         "latest" => Place::Start(Start::Latest.into()),
         "beginning" => Place::Start(Start::Beginning.into()),
         token => Place::ResumeToken(token.to_owned()),
     };
-    let request = TailRequest { table: wanted.table, place: Some(place), records_max: wanted.limit.unwrap_or(0) };
-    let mut replies = client.tail(request).await.map_err(told)?.into_inner();
+    let request = |place, shown| TailRequest {
+        table: wanted.table.clone(),
+        place: Some(place),
+        records_max: wanted.limit.map_or(0, |limit| limit.saturating_sub(shown)),
+    };
+    let mut replies = client.tail(request(place, 0)).await.map_err(told)?.into_inner();
     let (mut shown, mut resume_token) = (0, String::new());
+    let mut call_again = false;
     let outcome = loop {
+        let next = async {
+            if call_again {
+                replies = client.tail(request(Place::ResumeToken(resume_token.clone()), shown)).await?.into_inner();
+            }
+            replies.message().await
+        };
         let reply = tokio::select! {
             biased;
             () = signals.next() => break Ok(()),
-            reply = tokio::time::timeout(SILENCE_MAX, replies.message()) => reply,
+            reply = tokio::time::timeout(SILENCE_MAX, next) => reply,
         };
         match reply {
             Ok(Ok(Some(reply))) => {
@@ -48,6 +59,7 @@ pub async fn run(target: Target, wanted: Wanted) -> Result<(), ServerError> {
                 }
                 shown += reply.records.len() as u64;
                 resume_token = reply.resume_token;
+                call_again = reply.call_again && wanted.limit != Some(shown);
             }
             Ok(Ok(None)) if wanted.limit == Some(shown) => break Ok(()),
             Ok(Ok(None)) => {

@@ -14,7 +14,8 @@ use std::{
 };
 
 fn status(data: &Path) -> Value {
-    serde_json::from_str(&printed(&["status", "--json", "--data", text(data)])).expect("JSON")
+    let output = command(&["status", "--json", "--partitions", "--data", text(data)]).output().expect("it runs");
+    serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
 /// HOST:PORT for other nodes.

@@ -85,7 +85,8 @@ fn status_shows_the_cluster() {
     done(&stator.endpoint, Some(&key), "CreateTable", CREATE_TABLE);
     table_is_active(&stator.endpoint, Some(&key));
     let data = text(directory.path());
-    let status: Value = serde_json::from_str(&printed(&["status", "--json", "--data", data])).expect("JSON");
+    let status: Value =
+        serde_json::from_str(&printed(&["status", "--json", "--partitions", "--data", data])).expect("JSON");
     assert_eq!((&status["region"], &status["node_id"]), (&"us-east-1".into(), &1.into()));
     assert_eq!(status["nodes"][0]["zone"], "rack-7");
     assert_eq!(status["nodes"][0]["alive"], true);

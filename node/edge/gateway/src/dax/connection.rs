@@ -12,7 +12,6 @@ use crate::{
 };
 use bytes::{Bytes, BytesMut};
 use http::request;
-use parking_lot::Mutex;
 use stator_api::{
     ApiError,
     sigv4::{Caller, Credential},
@@ -28,12 +27,6 @@ const STRANGER_BYTES_MAX: usize = 64 << 10;
 const READ_BYTES_MIN: usize = 2 << 10;
 /// How long a client may take to close its end.
 const CLOSING_MAX: Duration = Duration::from_secs(2);
-/// A wrong signature is logged no more often than this: clients for JavaScript do not tell their users.
-const TELL_EVERY: Duration = Duration::from_secs(1);
-
-/// When the log was last told of a wrong signature, on the elapsed clock.
-#[derive(Default)]
-pub(crate) struct WrongSignatures(Mutex<Option<Duration>>);
 
 /// Who sends the requests of a connection.
 enum Sender {
@@ -198,20 +191,12 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
                 Sender::Known(caller, credential)
             }
             Err(error) => {
-                self.tell_wrong_signature(&given.access_key, &error);
+                // Clients for JavaScript do not tell their users.
+                let (peer, access_key) = (self.client.peer.address.map(tracing::field::display), &*given.access_key);
+                tracing::warn!(peer, access_key, %error, "a client of the accelerator has no valid signature");
                 Sender::Refused(error)
             }
         };
-    }
-
-    fn tell_wrong_signature(&self, access_key: &str, error: &ApiError) {
-        let now = self.gateway.environment.clock.elapsed();
-        let mut told = self.gateway.wrong_signatures.0.lock();
-        if told.is_none_or(|told| now.saturating_sub(told) >= TELL_EVERY) {
-            *told = Some(now);
-            let peer = self.client.peer.address.map(tracing::field::display);
-            tracing::warn!(peer, access_key, %error, "a client of the accelerator has no valid signature");
-        }
     }
 
     /// Who sends the next request. A key that was disabled or deleted since the connection was authorized is refused.

@@ -3,7 +3,7 @@
 use crate::{dynamodb::OperationHandler, gateway::Gateway, request_id::RequestId, service::Call};
 use bytes::Bytes;
 use stator_api::{
-    ApiError, Operation,
+    ApiError, Operation, Wire,
     error_table::Refused,
     operation::{
         DeleteItem, GetItem, PutItem, Query, Scan, UpdateItem,
@@ -43,7 +43,7 @@ impl Asked {
         let outcome = gateway.catch_panic(call.id, answering).await.unwrap_or_else(|| Err(ApiError::internal()));
         let error = match outcome {
             Ok(reply) => return reply,
-            Err(error) => error,
+            Err(error) => gateway.what_is_missing(call, Wire::from(error.clone()).status).unwrap_or(error),
         };
         let deadline = gateway.deadline_in(gateway.settings.request_time_max);
         for _ in 0..WRITTEN_MAX {

@@ -1,0 +1,105 @@
+//! Calls that come through the clients' port. They tell nobody more of a table than its policies let the API tell him.
+
+use super::Administration;
+use prost::Message;
+use stator_api::ApiError;
+use stator_cluster::NoMajority;
+use stator_environment::BoxFuture;
+use stator_gateway::{AdminOperation, Administrator, Rights};
+use stator_proto::admin::{InsightsRequest, StatusReply, TailReply, TailRequest, admin_server::Admin};
+use std::{collections::BTreeSet, sync::Arc};
+use tonic::{Code, Request, Response, Status};
+
+/// Before each message: that it is not compressed, and its length.
+const FRAME_HEAD_BYTES: usize = 5;
+
+pub struct RemoteCalls(pub Arc<Administration>);
+
+impl Administrator for RemoteCalls {
+    fn no_majority(&self) -> Option<NoMajority> {
+        NoMajority::seen_by(&self.0.node)
+    }
+
+    fn answer<'a>(
+        &'a self,
+        operation: AdminOperation,
+        body: &'a [u8],
+        rights: Rights<'a>,
+    ) -> BoxFuture<'a, Result<Vec<u8>, ApiError>> {
+        Box::pin(async move {
+            match operation {
+                AdminOperation::FindLogs => reply(self.0.find_logs(Request::new(read(body)?)).await),
+                AdminOperation::ListNodes => reply(self.0.list_nodes(Request::new(read(body)?)).await),
+                AdminOperation::RemoveNode => reply(self.0.remove_node(Request::new(read(body)?)).await),
+                AdminOperation::Status => Ok(frame(&without_denied(self.0.report(read(body)?).await, rights))),
+                AdminOperation::Tail => Ok(tail(&self.0, read(body)?, rights).await?.iter().flat_map(frame).collect()),
+                AdminOperation::Insights => {
+                    let request: InsightsRequest = read(body)?;
+                    // First, as it brings the newest catalog, and with it the policy of a new table.
+                    let insights = self.0.insights(Request::new(request.clone())).await;
+                    let index = Some(&*request.index).filter(|index| !index.is_empty());
+                    rights.check_table("DescribeContributorInsights", &request.table, index)?;
+                    check_reading(rights, &request.table, None)?;
+                    check_reading(rights, &request.table, index)?;
+                    reply(insights)
+                }
+            }
+        })
+    }
+}
+
+async fn tail(admin: &Administration, request: TailRequest, rights: Rights<'_>) -> Result<Vec<TailReply>, ApiError> {
+    let following = admin.tail_of(request).await.map_err(refusal)?;
+    let (catalog, place) = (admin.node.catalog(), following.tail.place());
+    let (table, _) = catalog.stream_of(place.table, place.stream, 0).ok_or_else(ApiError::no_such_table)?;
+    for action in ["DescribeStream", "GetShardIterator", "GetRecords"] {
+        rights.check_stream(action, table, place.stream)?;
+    }
+    check_reading(rights, &table.name, None)?;
+    following.some_replies().await.map_err(refusal)
+}
+
+/// Policies cannot name these calls, so who is denied one way to read items is denied them, too.
+fn check_reading(rights: Rights<'_>, table: &str, index: Option<&str>) -> Result<(), ApiError> {
+    let actions = ["GetItem", "BatchGetItem", "Query", "Scan", "PartiQLSelect"];
+    actions.into_iter().try_for_each(|action| rights.check_table(action, table, index))
+}
+
+/// Without the tables that the caller may not have described. Their partitions count for the verdict, and stay without sizes.
+fn without_denied(mut status: StatusReply, rights: Rights<'_>) -> StatusReply {
+    let denied = status.tables.extract_if(.., |table| rights.check_table("DescribeTable", &table.name, None).is_err());
+    let denied: BTreeSet<String> = denied.map(|table| table.name).collect();
+    for partition in &mut status.partitions {
+        if partition.table.split('/').next().is_some_and(|table| denied.contains(table)) {
+            (partition.items, partition.bytes) = (0, 0);
+        }
+    }
+    status
+}
+
+/// The message in a request's one frame.
+pub(super) fn read<M: Message + Default>(body: &[u8]) -> Result<M, ApiError> {
+    let message = body
+        .split_first_chunk::<FRAME_HEAD_BYTES>()
+        .and_then(|([_, length @ ..], rest)| M::decode(rest.get(..u32::from_be_bytes(*length) as usize)?).ok());
+    message.ok_or(ApiError::Serialization(None))
+}
+
+fn frame(message: &impl Message) -> Vec<u8> {
+    let message = message.encode_to_vec();
+    [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat()
+}
+
+fn reply(outcome: Result<Response<impl Message>, Status>) -> Result<Vec<u8>, ApiError> {
+    outcome.map(|reply| frame(reply.get_ref())).map_err(refusal)
+}
+
+fn refusal(status: Status) -> ApiError {
+    let text = status.message().to_owned();
+    match status.code() {
+        Code::NotFound => ApiError::ResourceNotFound(text),
+        Code::Unavailable | Code::ResourceExhausted => ApiError::Unavailable(text),
+        Code::Internal | Code::DataLoss | Code::DeadlineExceeded => ApiError::Internal(text),
+        _ => ApiError::Validation(text),
+    }
+}

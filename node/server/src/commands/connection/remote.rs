@@ -1,0 +1,112 @@
+//! Calls of administration as signed requests to the clients' port.
+
+use super::{ANSWER_MAX, Channel, REPLY_BYTES_MAX, trust};
+use crate::{error::ServerError, settings::status::variable};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header, uri::Authority};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper_util::rt::TokioIo;
+use rustls_pki_types::ServerName;
+use serde_json::Value;
+use stator_api::sigv4::{SignedRequest, Signer};
+use stator_environment::Environment;
+use stator_gateway::ADMIN_TARGET_PREFIX;
+use std::{future, sync::Arc};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
+use tokio_rustls::TlsConnector;
+use tonic::{Status, body::Body};
+use tower::{BoxError, ServiceExt, service_fn};
+
+/// A signature has to name one, and nodes take any.
+const REGION: &str = "us-east-1";
+
+struct Remote {
+    authority: Authority,
+    tls: Option<TlsConnector>,
+}
+
+pub fn channel(url: &str) -> Result<Channel, ServerError> {
+    let wrong = || ServerError::Usage(format!("{url} is no endpoint: give http://HOST:PORT or https://HOST:PORT"));
+    let url: Uri = url.parse().map_err(|_| wrong())?;
+    let tls = match url.scheme_str() {
+        Some("https") => Some(trust::connector()?),
+        Some("http") => None,
+        _ => return Err(wrong()),
+    };
+    let remote = Arc::new(Remote { authority: url.authority().ok_or_else(wrong)?.clone(), tls });
+    Ok(service_fn(move |call| remote.clone().call(call)).boxed())
+}
+
+impl Remote {
+    async fn call(self: Arc<Remote>, call: Request<Body>) -> Result<Response<Body>, Status> {
+        let name = call.uri().path().rsplit('/').next().unwrap_or_default();
+        let target = format!("{ADMIN_TARGET_PREFIX}{name}");
+        let body = call.into_body().collect().await?.to_bytes();
+        let sent = tokio::time::timeout(ANSWER_MAX, self.send(&target, body)).await;
+        let sent = sent.unwrap_or_else(|_| Err("no answer in time".into()));
+        let (status, body) = sent.map_err(|error| Status::unknown(format!("ask {}: {error}", self.authority)))?;
+        if status != StatusCode::OK {
+            return Err(self.refusal(status, &body));
+        }
+        let end = HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), HeaderValue::from(0))]);
+        Ok(Response::new(Body::new(Full::new(body).with_trailers(future::ready(Some(Ok(end)))))))
+    }
+
+    /// Over a connection of its own: behind a balancer the next call finds a node that lives.
+    async fn send(&self, target: &str, body: Bytes) -> Result<(StatusCode, Bytes), BoxError> {
+        let request = self.signed(target, body)?;
+        let host = self.authority.host().trim_matches(['[', ']']);
+        let port = self.authority.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
+        let stream = TcpStream::connect((host, port)).await?;
+        stream.set_nodelay(true)?;
+        let Some(tls) = &self.tls else { return exchange(stream, request).await };
+        let stream = tls.connect(ServerName::try_from(host.to_owned())?, stream).await;
+        let advice = |error| format!("{error}. For a certificate of your own, name its file in AWS_CA_BUNDLE");
+        exchange(stream.map_err(advice)?, request).await
+    }
+
+    /// Without a key it is sent unsigned, which `stator dev` takes.
+    fn signed(&self, target: &str, body: Bytes) -> Result<Request<Full<Bytes>>, http::Error> {
+        let token = variable("AWS_SESSION_TOKEN");
+        let mut headers = vec![("host", self.authority.as_str().as_bytes()), ("x-amz-target", target.as_bytes())];
+        headers.extend(token.as_ref().map(|token| ("x-amz-security-token", token.as_bytes())));
+        let mut request =
+            headers.iter().fold(Request::post("/"), |request, (name, value)| request.header(*name, *value));
+        if let Some((id, secret)) = variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY")) {
+            let unsigned = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: &body };
+            let signed = Signer::new(id, secret, REGION).sign(&unsigned, Environment::system().clock.wall_ms());
+            request = request.header(header::AUTHORIZATION, signed.authorization).header("x-amz-date", signed.date);
+        }
+        request.body(Full::new(body))
+    }
+
+    fn refusal(&self, status: StatusCode, body: &[u8]) -> Status {
+        let (error, at): (Value, _) = (serde_json::from_slice(body).unwrap_or_default(), &self.authority);
+        if error["__type"].as_str().is_some_and(|name| name.ends_with("#MissingAuthenticationTokenException")) {
+            return Status::unknown(format!(
+                "{at} asks for an access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+            ));
+        }
+        match error["message"].as_str().or(error["Message"].as_str()) {
+            Some(text) if status == StatusCode::SERVICE_UNAVAILABLE => Status::unavailable(text),
+            Some(text) => Status::unknown(text),
+            None => Status::unknown(format!(
+                "{at} answers {status}: name the clients' port of a node itself with --endpoint"
+            )),
+        }
+    }
+}
+
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    request: Request<Full<Bytes>>,
+) -> Result<(StatusCode, Bytes), BoxError> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // It ends with the sender, to whom it tells its errors.
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    Ok((head.status, Limited::new(body, REPLY_BYTES_MAX).collect().await?.to_bytes()))
+}

@@ -1,0 +1,217 @@
+"""Is it well? What operators, balancers and clients are told, on the node's machine and from anywhere."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from botocore.exceptions import ClientError
+
+import cluster as clusters
+from cluster import DEGRADED, ROOT_KEY, ROOT_SECRET, UNAVAILABLE, binary, wait_until
+from test_functions import ROLE, lambda_client, zipped
+from test_triggers import STREAM, create_table
+
+ROOT = {"AWS_ACCESS_KEY_ID": ROOT_KEY, "AWS_SECRET_ACCESS_KEY": ROOT_SECRET}
+# Fails on records, and gives its credentials to who calls it.
+CARELESS = """
+import os
+
+
+def handle(event, context):
+    assert "Records" not in event, "no records, please"
+    return {name: os.environ[name] for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")}
+"""
+
+
+def stator(*words, **variables):
+    return subprocess.run([binary(), *map(str, words)], capture_output=True, text=True, timeout=40, env=variables)
+
+
+def remote(node, *words, key=ROOT):
+    return stator(*words, "--endpoint", node.endpoint, **key)
+
+
+def new_key(node):
+    made = stator("keys", "create", "--data", node.data).stdout
+    return {name: re.search(rf"{name}=(\S+)", made).group(1) for name in ROOT}
+
+
+def deny(client, arn, key, action):
+    user = f"arn:aws:iam::000000000000:user/{key['AWS_ACCESS_KEY_ID']}"
+    statement = {"Effect": "Deny", "Principal": {"AWS": user}, "Action": action, "Resource": arn}
+    client.put_resource_policy(ResourceArn=arn, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+
+
+def create_function(cluster, name, **more):
+    lambda_client(cluster).create_function(
+        FunctionName=name, Runtime=f"python3.{sys.version_info.minor}", Handler="app.handle", Role=ROLE,
+        Code={"ZipFile": zipped(app=CARELESS)}, Timeout=20, **more)
+
+
+def probe(node, path):
+    try:
+        with urllib.request.urlopen(node.endpoint + path, timeout=20) as reply:
+            return reply.status, reply.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read().decode()
+    except OSError:
+        return None, ""
+
+
+def says(node, status, words):
+    """Waits for a verdict."""
+
+    def is_said():
+        done = remote(node, "status")
+        return done.returncode == status and words in done.stdout.splitlines()[0] and done.stdout
+
+    return wait_until(is_said, 60, f"the verdict {words}")
+
+
+@pytest.fixture(scope="module")
+def alone(tmp_path_factory):
+    cluster = clusters.start(clusters.started_nodes(tmp_path_factory.mktemp("status"), 1, "--partitions", "3"))
+    yield cluster
+    cluster.kill()
+
+
+@pytest.fixture
+def three(tmp_path):
+    cluster = clusters.start(clusters.three_nodes(tmp_path))
+    yield cluster
+    cluster.kill()
+
+
+@pytest.fixture
+def streamed(alone, table_name):
+    client = alone.client()
+    create_table(client, table_name, StreamSpecification=STREAM)
+    client.update_contributor_insights(TableName=table_name, ContributorInsightsAction="ENABLE")
+    client.put_item(TableName=table_name, Item={"pk": {"S": "first"}})
+    return client.describe_table(TableName=table_name)["Table"]
+
+
+def test_a_cluster_loses_its_majority_and_finds_it_again(three):
+    first, second, third = three.nodes
+    client, item = three.client(attempts_max=1), {"TableName": "orders", "Item": {"pk": {"S": "a"}}}
+    create_table(client, "orders")
+    assert "EPOCH" not in says(first, 0, "WELL: all 3 nodes")
+    assert "EPOCH" in remote(first, "status", "--partitions").stdout
+    assert "partitions" not in first.ask("status")
+
+    client.put_item(**item)
+    third.stop()
+    assert not re.search("WARN|ERROR", third.log.read_text().split("stopping")[-1])
+    assert "start it again" in says(first, DEGRADED, "does not answer")
+    assert probe(first, "/readyz") == (200, "ready\n")
+
+    second.kill()
+    missing = "no majority: nodes 2 and 3 do not answer"
+    assert "table orders, the catalog" in says(first, UNAVAILABLE, missing)
+    wait_until(lambda: probe(first, "/readyz") == (503, f"not ready: {missing}\n"), what="the truth")
+    assert "\nstator_node_ready 0" in first.metrics()
+    with ThreadPoolExecutor(9) as pool:
+        calls = [pool.submit(client.put_item, **item) for _ in range(8)] + [pool.submit(create_table, client, "other")]
+    assert {call.exception().response["Error"]["Message"] for call in calls} == {missing}
+    assert first.log.read_text().count("request failed") < len(calls)
+
+    first.kill()
+    first.start()
+    wait_until(lambda: probe(first, "/healthz")[0] == 200, what="a sign of life")
+    status, reason = probe(first, "/readyz")
+    assert status == 503 and missing in reason and "\nstator_node_ready 0" in first.metrics()
+    assert "stator recover" in says(first, UNAVAILABLE, missing)
+    assert "node 2 was at 127.0.0.1:" in wait_until(lambda: first.ask("status"), what="the socket")["summary"]
+    with pytest.raises(ClientError, match=missing):
+        client.get_item(TableName="orders", Key=item["Item"])
+
+    second.start()
+    third.start()
+    says(first, 0, "WELL")
+    three.client().put_item(**item)
+    assert first.status()["node_id"] == 1
+    assert not [node.log for node in three.nodes if "ERROR" in node.log.read_text()]
+
+
+def test_a_failing_function_is_named_and_may_not_administer(alone, streamed):
+    (node,), functions = alone.nodes, lambda_client(alone)
+    create_function(alone, "bad")
+    source = {"EventSourceArn": streamed["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
+    mapping = functions.create_event_source_mapping(FunctionName="bad", **source)["UUID"]
+    said = says(node, DEGRADED, f"function bad fails on table {streamed['TableName']}")
+    assert f"`stator logs bad --endpoint {node.endpoint}`" in said
+    assert alone.metric('stator_triggers_failing{function="bad"}') == 1
+    wait_until(lambda: "no records, please" in remote(node, "logs", "bad").stdout, what="its log")
+
+    session = json.load(functions.invoke(FunctionName="bad", Payload=b"{}")["Payload"])
+    for words in (["status"], ["logs", "bad"], ["nodes", "remove", 1], ["tail", streamed["TableName"]]):
+        assert "functions do not administer" in remote(node, *words, key=session).stderr
+    functions.delete_function(FunctionName="bad")
+    assert f"--uuid {mapping}" in remote(node, "status").stdout
+    functions.delete_event_source_mapping(UUID=mapping)
+    says(node, 0, "WELL")
+
+
+def test_a_key_is_told_no_more_than_the_api_tells_it(alone, streamed):
+    (node,), client, table = alone.nodes, alone.client(), streamed["TableName"]
+    user, tail = new_key(node), ["tail", table, "--from", "beginning", "--limit", 1]
+    for key, words in [({}, "set AWS_ACCESS_KEY_ID"), (user | {"AWS_SECRET_ACCESS_KEY": "wrong"}, "signature")]:
+        done = remote(node, "status", key=key)
+        assert (done.returncode, done.stdout) == (1, "") and words in done.stderr
+    assert table in stator("status", AWS_ENDPOINT_URL=node.endpoint, **user).stdout
+    assert str(node.port) in remote(node, "nodes", "list", key=user).stdout
+    assert "takes the root access key" in remote(node, "nodes", "remove", 1, key=user).stderr
+    assert "the last one" in remote(node, "nodes", "remove", 1).stderr
+    assert "first" in remote(node, *tail, key=user).stdout
+    assert remote(node, "insights", table, key=user).returncode == 0
+
+    deny(client, streamed["TableArn"], user, ["dynamodb:Scan", "dynamodb:DescribeTable"])
+    assert table not in remote(node, "status", key=user).stdout
+    other = new_key(node)
+    deny(client, streamed["LatestStreamArn"], other, "dynamodb:GetRecords")
+    for key, words in [(user, tail), (user, ["insights", table]), (other, tail)]:
+        done = remote(node, *words, key=key)
+        assert done.stdout == "" and "explicit deny" in done.stderr
+
+
+def test_a_tail_goes_on_from_call_to_call_until_its_key_is_disabled(alone, streamed):
+    (node,), client, table = alone.nodes, alone.client(), streamed["TableName"]
+    user, command = new_key(node), [binary(), "tail", table, "--from", "beginning", "--endpoint", node.endpoint]
+    tail = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=user)
+    try:
+        assert "first" in tail.stdout.readline()
+        for name in ("second", "third", "fourth"):
+            client.put_item(TableName=table, Item={"pk": {"S": name}})
+            assert name in tail.stdout.readline()
+        stator("keys", "disable", user["AWS_ACCESS_KEY_ID"], "--data", node.data)
+        shown, said = tail.communicate(timeout=30)
+        assert (tail.returncode, shown) == (1, "") and "go on with --from" in said
+    finally:
+        tail.kill()
+
+
+def test_who_watches_sees_a_node_come_over_https(tmp_path):
+    for name in ("own", "other"):
+        made = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+        named = ["-subj", "/CN=stator", "-addext", "subjectAltName=IP:127.0.0.1"]
+        subprocess.run([*made, *named, "-keyout", f"{name}.key", "-out", name], check=True, capture_output=True, cwd=tmp_path)
+    own, other = os.fspath(tmp_path / "own"), os.fspath(tmp_path / "other")
+    (node,) = clusters.started_nodes(tmp_path, 1, "--tls-cert", own, "--tls-key", f"{own}.key").nodes
+    command = [binary(), "status", "--watch", "--json", "--endpoint", f"https://127.0.0.1:{node.port}"]
+    watch = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=ROOT | {"AWS_CA_BUNDLE": own})
+    try:
+        assert json.loads(watch.stdout.readline())["verdict"] == "unknown"
+        node.start()
+        wait_until(lambda: json.loads(watch.stdout.readline())["verdict"] == "well", what="the node")
+        for host, trusted in [("127.0.0.1", other), ("localhost", own)]:
+            done = stator("status", "--endpoint", f"https://{host}:{node.port}", AWS_CA_BUNDLE=trusted, **ROOT)
+            assert done.returncode == 1 and "invalid peer certificate" in done.stderr
+    finally:
+        watch.kill()
+        node.kill()
