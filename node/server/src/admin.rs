@@ -1,6 +1,7 @@
 //! Administration over the Unix socket in the data directory: whoever may open it and read the [`Token`] beside it administers the
 //! cluster. Some of the calls come through the clients' port, too: [`RemoteCalls`].
 
+mod audit;
 mod authority;
 mod conflicts;
 mod insights;
@@ -58,6 +59,7 @@ pub struct Administration {
     /// What tails of streams stand on.
     pub tails: TailParts,
     pub logs: Arc<Logs>,
+    pub audit: Arc<stator_audit::Audit>,
     pub runner: Arc<Runner>,
     pub environment: Environment,
     pub data: PathBuf,
@@ -116,7 +118,9 @@ impl admin_server::Admin for Administration {
         }
         access_key::create(&self.node, &pair, description, false).await.map_err(|error| refused(&error))?;
         let key = self.node.catalog().access_keys().get(&pair.id).map(shown);
-        Ok(Response::new(CreateKeyReply { key, secret_access_key: pair.secret.0.to_string() }))
+        let mut reply = Response::new(CreateKeyReply { key, secret_access_key: pair.secret.0.to_string() });
+        reply.extensions_mut().insert(audit::Made(serde_json::json!({ "accessKeyId": pair.id })));
+        Ok(reply)
     }
 
     async fn disable_key(&self, request: Request<DisableKeyRequest>) -> Result<Response<DisableKeyReply>, Status> {

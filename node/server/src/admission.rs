@@ -1,7 +1,9 @@
 //! Lets nodes join: the catalog decides, the cluster's authority signs. And lets other clusters be linked.
 
-use crate::{credentials::signing_authority, identity::cluster_name, regions};
+use crate::{audit::Recorded, credentials::signing_authority, identity::cluster_name, regions};
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
+use stator_audit::{Audit, Event, Identity, shortened};
 use stator_catalog::{AcceleratorChange, Authorities, Catalog, Change, JoinTokenHash, NodeInfo, Outcome};
 use stator_cluster::{ChangeError, Node};
 use stator_environment::{BoxFuture, Environment};
@@ -9,6 +11,7 @@ use stator_item::NodeId;
 use stator_regions::Links;
 use stator_transport::{Admission, JoinReply, JoinRequest, JoinedNode, MeetReply, MeetRequest, Refusal};
 use std::{
+    net::IpAddr,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -18,12 +21,13 @@ pub const ADMIT_MAX: Duration = Duration::from_secs(8);
 /// Answers once the node has started; it listens sooner, as other nodes have to reach it to let it start.
 pub struct JoinPolicy {
     environment: Environment,
+    audit: Arc<Audit>,
     links: OnceLock<Arc<Links>>,
 }
 
 impl JoinPolicy {
-    pub fn new(environment: Environment) -> JoinPolicy {
-        JoinPolicy { environment, links: OnceLock::new() }
+    pub fn new(environment: Environment, audit: Arc<Audit>) -> JoinPolicy {
+        JoinPolicy { environment, audit, links: OnceLock::new() }
     }
 
     /// The node has started.
@@ -38,18 +42,61 @@ impl JoinPolicy {
 }
 
 impl Admission for JoinPolicy {
-    fn admit(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinReply, Refusal>> {
+    fn admit(&self, request: JoinRequest, from: Option<IpAddr>) -> BoxFuture<'static, Result<JoinReply, Refusal>> {
         let (links, environment) = (self.links(), self.environment.clone());
-        Box::pin(async move { admit(links?.node(), &environment, request).await })
+        let told = json!({ "address": shortened(&request.advertised_address), "zone": shortened(&request.zone) });
+        let event = Event { identity: Identity::Stranger(None), address: from, ..Event::own("JoinNode", told) };
+        let mut recorded = Recorded::begin(&self.audit, event);
+        Box::pin(async move {
+            let outcome =
+                async { admit(links?.node(), &environment, request, &mut recorded.event.identity).await }.await;
+            recorded.event.response = outcome.as_ref().map_or(Value::Null, |reply| json!({ "node": reply.node_id }));
+            end(recorded, outcome)
+        })
     }
 
-    fn meet(&self, request: MeetRequest) -> BoxFuture<'static, Result<MeetReply, Refusal>> {
+    fn meet(&self, request: MeetRequest, from: Option<IpAddr>) -> BoxFuture<'static, Result<MeetReply, Refusal>> {
         let links = self.links();
-        Box::pin(async move { regions::meet(&*links?, request).await })
+        let region = request.clusters.first().map(|cluster| shortened(&cluster.region));
+        let told = json!({ "region": region, "withKeys": request.with_keys });
+        let event = Event { identity: Identity::Stranger(None), address: from, ..Event::own("LinkRegion", told) };
+        let mut recorded = Recorded::begin(&self.audit, event);
+        Box::pin(async move {
+            let outcome = async { regions::meet(&*links?, request, &mut recorded.event.identity).await }.await;
+            end(recorded, outcome)
+        })
+    }
+
+    fn refused(&self, reason: &str, from: Option<IpAddr>) {
+        self.audit.record(Event {
+            identity: Identity::Stranger(None),
+            address: from,
+            error_code: Some("NodeRefused".to_owned()),
+            error_message: Some(reason.to_owned()),
+            ..Event::own("ConnectNode", Value::Null)
+        });
     }
 }
 
-async fn admit(node: &Node, environment: &Environment, request: JoinRequest) -> Result<JoinReply, Refusal> {
+fn end<R>(mut recorded: Recorded, outcome: Result<R, Refusal>) -> Result<R, Refusal> {
+    let (code, reason) = match &outcome {
+        Ok(_) => (None, None),
+        Err(Refusal::WrongToken) => (Some("WrongSecret"), None),
+        Err(Refusal::Impossible(reason)) => (Some("FailedPrecondition"), Some(reason)),
+        Err(Refusal::Later(reason)) => (Some("Unavailable"), Some(reason)),
+    };
+    recorded.event.error_message = reason.cloned();
+    recorded.end(code.map(str::to_owned));
+    outcome
+}
+
+/// `caller` is set once his secret is found good.
+async fn admit(
+    node: &Node,
+    environment: &Environment,
+    request: JoinRequest,
+    caller: &mut Identity,
+) -> Result<JoinReply, Refusal> {
     let directory = <[u8; 16]>::try_from(&request.attempt_id[..])
         .map_err(|_| Refusal::Impossible("the attempt's id must have 16 bytes".to_owned()))?;
     let (directory, token) = (u128::from_be_bytes(directory), hash(&request.token));
@@ -62,6 +109,7 @@ async fn admit(node: &Node, environment: &Environment, request: JoinRequest) -> 
             return Err(Refusal::WrongToken);
         }
     }
+    *caller = Identity::Invited;
     let stores_nothing = request.stores_nothing;
     let start = NodeInfo {
         directory,

@@ -4,6 +4,7 @@ use crate::{
     access_key::{self, KeyPair, RootKey},
     admin::{self, Administration, Socket},
     admission::JoinPolicy,
+    audit,
     commands::connection::{connect, endpoint},
     edge::{Edge, serve},
     error::ServerError,
@@ -11,7 +12,10 @@ use crate::{
     membership::{Standing, introduce},
     open_files::OpenFiles,
     renewal,
-    settings::{Place, Target, TtlChanges, accelerator::AcceleratorSettings, functions::FunctionSettings, size::Size},
+    settings::{
+        Place, Target, TtlChanges, accelerator::AcceleratorSettings, audit::AuditSettings, functions::FunctionSettings,
+        size::Size,
+    },
     show,
     shutdown::{Signals, failed},
     sockets::{Sockets, accelerator},
@@ -19,6 +23,8 @@ use crate::{
 };
 use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
+use serde_json::json;
+use stator_audit::{Audit, Event};
 use stator_cluster::{Node, NodeParts};
 use stator_consumers::tail::TailParts;
 use stator_environment::{Environment, Rows};
@@ -60,6 +66,7 @@ pub struct NodeSettings {
     /// The newest format that the node says it reads.
     pub format: u32,
     pub place: Place,
+    pub audit: AuditSettings,
     pub memory: Size,
     pub storage: stator_storage::Settings,
     pub partitions: Option<u64>,
@@ -129,6 +136,7 @@ pub struct Running {
     edge: Edge,
     functions: NodeFunctions,
     socket: Socket,
+    audit: Arc<Audit>,
     rows: Arc<RocksRows>,
     failure: Arc<watch::Sender<Option<String>>>,
     background: Vec<JoinHandle<()>>,
@@ -209,7 +217,8 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
     let mut gateway = node_settings.gateway();
     files.bound(&mut gateway);
     let waiting = Waiting::new(&node_settings.data, (&sockets, &tls), &gateway, &standing.member)?;
-    let join_policy = Arc::new(JoinPolicy::new(opened.environment.clone()));
+    let audit = audit::open(&node_settings, &standing.member, &opened.environment, &mut opened.registry)?;
+    let join_policy = Arc::new(JoinPolicy::new(opened.environment.clone(), audit.clone()));
     if let Some(listener) = sockets.peers {
         // Before the node starts: a majority of a cluster that starts anew has to hear each other for that.
         network.listen(listener, join_policy.clone());
@@ -238,7 +247,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
     let links = Links::start(&node, &mut opened.registry);
     join_policy.begin(links.clone());
     let region = standing.member.region.clone();
-    let root_key = root_key(&mut node_settings, &node, &endpoint_url, &region).await?;
+    let root_key = root_key(&mut node_settings, &node, &audit, &endpoint_url, &region).await?;
     let following = standing.follow(node.clone(), network.clone(), opened.failure.clone());
     let mut background =
         vec![tokio::spawn(following), tokio::spawn(flush_often(opened.rows.clone(), opened.failure.clone()))];
@@ -255,6 +264,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         accelerator: memory.clone(),
         tails: TailParts::new(&node, &mut opened.registry),
         logs: functions.logs.clone(),
+        audit: audit.clone(),
         runner: functions.runner.clone(),
         environment: opened.environment.clone(),
         data: node_settings.data.clone(),
@@ -279,6 +289,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         edge,
         functions,
         socket,
+        audit,
         rows: opened.rows,
         failure: opened.failure,
         background,
@@ -290,6 +301,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
 async fn root_key(
     node_settings: &mut NodeSettings,
     node: &Node,
+    audit: &Audit,
     endpoint_url: &str,
     region: &str,
 ) -> Result<RootKey, ServerError> {
@@ -298,7 +310,13 @@ async fn root_key(
     }
     let shell = |key: &KeyPair| show::access(endpoint_url, region, &key.id, &key.secret.0);
     let (random, given) = (&*node.environment().random, node_settings.root_key.take());
-    access_key::ensure_root(node, random, given, &node_settings.data, shell).await
+    let root_key = access_key::ensure_root(node, random, given, &node_settings.data, shell).await?;
+    if !matches!(root_key, RootKey::NotNeeded) {
+        let id = node.catalog().access_keys().iter().find(|key| key.is_root).map(|key| key.id.clone());
+        let response = json!({ "accessKeyId": id });
+        audit.record(Event { response, ..Event::own("CreateKey", json!({ "root": true })) });
+    }
+    Ok(root_key)
 }
 
 /// Who starts a node twice finds its port taken as well, and would not be helped by another one.
@@ -386,6 +404,7 @@ impl Running {
         }
         self.node.close().await;
         self.network.stop(NETWORK_STOP_MAX).await;
+        tokio::task::block_in_place(|| self.audit.close());
         flush(&self.rows).await.map_err(ServerError::Stopped)?;
         tracing::info!("stopped");
         Ok(())

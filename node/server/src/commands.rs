@@ -1,5 +1,6 @@
 //! The subcommands: two run a node, the others ask one, or load it.
 
+mod audit;
 mod authority;
 pub mod check;
 pub mod connection;
@@ -33,6 +34,7 @@ pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
         Command::JoinSecret { command, wanted, target } => ask(join_secret::run(command, wanted, target)),
         Command::Authority { command, target, json } => ask(authority::run(command, target, json)),
         Command::Status(settings) => return ask(status::run(settings)),
+        Command::Audit(command) => audit::run(command),
         Command::Insights { table, index, target, top, json } => ask(insights::run(target, table, index, top, json)),
         Command::Logs { function, target, follow, since, filter } => {
             ask(logs::run(target, logs::Wanted { function, filter, since: since.0, follow }))

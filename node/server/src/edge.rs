@@ -48,6 +48,7 @@ pub fn serve(
         functions: Some(functions.clone()),
         logs: Some(logs.clone()),
         links: Some(links.clone()),
+        audit: Some(administration.audit.clone()),
         administrator: Some(Arc::new(RemoteCalls(administration.clone()))),
     });
     links.serve_clients(gateway.clone());

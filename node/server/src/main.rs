@@ -4,6 +4,7 @@ mod access_key;
 mod admin;
 mod admission;
 mod assembly;
+mod audit;
 mod commands;
 mod credentials;
 mod edge;

@@ -2,13 +2,14 @@
 
 use crate::admission::{ADMIT_MAX, refusal};
 use sha2::{Digest, Sha256};
+use stator_audit::Identity;
 use stator_catalog::{Catalog, Change, Introduction, LinkedRegion, RegionChange, RegionTokenHash};
 use stator_item::RegionId;
 use stator_regions::Links;
 use stator_transport::{Cluster, MeetReply, MeetRequest, Refusal};
 
-/// Links with a cluster that comes with a region secret.
-pub async fn meet(links: &Links, request: MeetRequest) -> Result<MeetReply, Refusal> {
+/// Links with a cluster that comes with a region secret. `caller` is set once that is found good.
+pub async fn meet(links: &Links, request: MeetRequest, caller: &mut Identity) -> Result<MeetReply, Refusal> {
     let (node, token) = (links.node(), hash(&request.token));
     let regions = read(request.clusters).ok_or_else(|| Refusal::Impossible("it does not say who it is".to_owned()))?;
     let first = regions.first().map_or(0, |region| region.cluster_id);
@@ -18,6 +19,7 @@ pub async fn meet(links: &Links, request: MeetRequest) -> Result<MeetReply, Refu
     if !admits(&node.catalog()) && !node.fresh_catalog(deadline).await.is_some_and(|newest| admits(&newest)) {
         return Err(Refusal::WrongToken);
     }
+    *caller = Identity::Invited;
     // Both operators have to want it. The keys themselves come later, over the link.
     let disagreement = match (token.copies_keys(&node.catalog()), request.with_keys) {
         (true, false) => {

@@ -1,6 +1,7 @@
 //! What an operator may choose. One definition serves flags, environment (`STATOR_...`) and the TOML file: see [`mod@file`].
 
 pub mod accelerator;
+pub mod audit;
 pub mod authority;
 pub mod cluster;
 pub mod file;
@@ -94,6 +95,9 @@ pub enum Command {
     },
     /// Whether the cluster is well, what to do if not, and what it is made of
     Status(status::StatusSettings),
+    /// The audit log: who did what
+    #[command(subcommand)]
+    Audit(audit::AuditCommand),
     /// Which keys of a table or global index are asked for most, while it has Contributor Insights enabled
     Insights {
         table: String,
@@ -190,6 +194,8 @@ pub struct DevSettings {
     pub place: Place,
     #[command(flatten)]
     pub logs: Logs,
+    #[command(flatten)]
+    pub audit: audit::AuditSettings,
     #[command(flatten)]
     pub source: Source,
 }
@@ -291,6 +297,8 @@ pub struct StartSettings {
     pub place: Place,
     #[command(flatten)]
     pub logs: Logs,
+    #[command(flatten)]
+    pub audit: audit::AuditSettings,
     #[command(flatten)]
     pub source: Source,
 }

@@ -80,6 +80,7 @@ impl Waiting {
             logs: None,
             links: None,
             administrator: None,
+            audit: None,
         });
         for (listener, port) in ports {
             tokio::spawn(gateway.clone().serve(listener, port, started.clone()));

@@ -410,6 +410,7 @@ async fn start(parts: NodeParts, settings: &AllSettings, world: Arc<World>) -> R
         logs: None,
         links: None,
         administrator: None,
+        audit: None,
     });
     Ok(Started { node, gateway })
 }

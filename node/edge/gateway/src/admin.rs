@@ -53,13 +53,16 @@ pub trait Administrator: Send + Sync {
         body: &'a [u8],
         rights: Rights<'a>,
     ) -> BoxFuture<'a, Result<Vec<u8>, ApiError>>;
+
+    /// What the audit log is told of a call's body.
+    fn parameters(&self, operation: &str, body: &[u8]) -> serde_json::Value;
 }
 
 /// A request of administration; `None`: of no call that is served here.
 pub(crate) struct Admin(Option<(&'static str, AdminOperation)>);
 
 impl Service for Admin {
-    const NAME: &'static str = "stator";
+    const NAME: &'static str = stator_audit::STATOR;
     const IS_LIKE_DYNAMODB: bool = false;
     type Error = ApiError;
 

@@ -1,6 +1,6 @@
 //! Refuses what the resource-based policy of a table or stream denies the caller. Everything else is allowed.
 
-use crate::{dynamodb::OperationHandler, gateway::Gateway, service::Call};
+use crate::{audit::Trail, dynamodb::OperationHandler, gateway::Gateway, service::Call};
 use parking_lot::Mutex;
 use stator_api::{
     ApiError, Operation,
@@ -56,7 +56,10 @@ impl OperationHandler<'_> {
         if self.call.caller().is_none() || table.given == table.name {
             return Ok(());
         }
-        self.gateway.owner()?.check(&table.given)
+        self.gateway.owner()?.check(&table.given).map_err(|error| match error {
+            ApiError::AccessDenied(text) => self.call.trail.denied(text),
+            error => error,
+        })
     }
 
     fn rights(&self) -> Rights<'_> {
@@ -65,12 +68,16 @@ impl OperationHandler<'_> {
 
     /// Refuses what the table's policy denies the caller.
     pub(crate) fn authorize(&self, action: TableAction<'_>) -> Result<(), ApiError> {
-        self.rights().check_table(action.name, &action.table.name, action.index)
+        let checked = self.rights().check_table(action.name, &action.table.name, action.index);
+        Trail::action(self, action.name, &action.table.name, checked.is_err());
+        checked
     }
 
     /// Refuses what the stream's policy denies the caller.
     pub(crate) fn authorize_stream(&self, table: &TableDescription, stream: StreamLabel) -> Result<(), ApiError> {
-        self.rights().check_stream(self.operation.name(), table, stream)
+        let checked = self.rights().check_stream(self.operation.name(), table, stream);
+        Trail::action(self, self.operation.name(), &table.name, checked.is_err());
+        checked
     }
 
     /// Refuses a new policy under which the caller could not put another one.
@@ -131,9 +138,10 @@ impl Rights<'_> {
             return Ok(());
         };
         let user = caller.arn();
-        Err(ApiError::AccessDenied(format!(
-            "User: {user} is not authorized to perform: stator:{name} because {reason}"
-        )))
+        Err(self
+            .call
+            .trail
+            .denied(format!("User: {user} is not authorized to perform: stator:{name} because {reason}")))
     }
 
     fn check_policy(
@@ -151,7 +159,7 @@ impl Rights<'_> {
         }
         let action = format!("dynamodb:{name}");
         if self.gateway.policies.get(policy)?.denies(&self.policy_request(&caller, &action, resource)) {
-            return Err(ApiError::AccessDenied(format!(
+            return Err(self.call.trail.denied(format!(
                 "User: {} is not authorized to perform: {action} on resource: {resource} with an explicit deny in a \
                  resource-based policy",
                 caller.arn()
@@ -167,7 +175,7 @@ impl Rights<'_> {
 
     /// The caller as an IAM principal: the cluster's first access key is the account's root, any other key a user, a function a session of
     /// its role. `None`: signatures are not verified.
-    fn principal(&self, catalog: &Catalog) -> Result<Option<Caller>, ApiError> {
+    pub(crate) fn principal(&self, catalog: &Catalog) -> Result<Option<Caller>, ApiError> {
         let Some(sigv4::Caller { access_key }) = self.call.caller() else { return Ok(None) };
         let identity = catalog.identity().ok_or_else(ApiError::unavailable)?;
         let account = &identity.account_id;

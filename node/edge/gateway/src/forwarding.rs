@@ -4,6 +4,7 @@
 //! signature against its own access keys. Reads and writes of items are served where they come.
 
 use crate::{
+    audit::Trail,
     authorization::Peer,
     dynamodb::DynamoDb,
     gateway::Gateway,
@@ -89,7 +90,7 @@ impl Gateway {
             return Err("it is not signed for this region".to_owned());
         }
         let received = self.receive_whole(&head, body);
-        let call = Call { id: &self.ids.next(), head: &head, peer, received: &received };
+        let call = Call { id: &self.ids.next(), head: &head, peer, received: &received, trail: Trail::default() };
         let response = self.answer(service, &call).await;
         let headers = response.headers().iter();
         let headers = headers.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec().into())).collect();

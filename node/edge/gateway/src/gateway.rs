@@ -3,6 +3,7 @@
 use crate::{
     admin::Administrator,
     admission::{Budget, Reservation},
+    audit::Trail,
     authentication::Authenticator,
     authorization::{Peer, PolicyCache},
     body::RequestBody,
@@ -24,6 +25,7 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_api::{ApiError, Operation, arn::Owner};
+use stator_audit::Audit;
 use stator_cluster::{Accelerators, Deadline, Door, Tables};
 use stator_environment::Environment;
 use stator_invocation::{Functions, Logs};
@@ -55,6 +57,8 @@ pub struct GatewayParts {
     pub links: Option<Arc<Links>>,
     /// `None`: administration knows no operation.
     pub administrator: Option<Arc<dyn Administrator>>,
+    /// `None`: nothing is recorded.
+    pub audit: Option<Arc<Audit>>,
 }
 
 /// The HTTP edge of one node.
@@ -74,6 +78,7 @@ pub struct Gateway {
     pub(crate) logs: Option<Arc<Logs>>,
     pub(crate) links: Option<Arc<Links>>,
     pub(crate) administrator: Option<Arc<dyn Administrator>>,
+    pub(crate) audit: Option<Arc<Audit>>,
     pub(crate) authenticator: Authenticator,
     pub(crate) policies: PolicyCache,
     browsers: BrowserPolicy,
@@ -99,6 +104,7 @@ impl Gateway {
             logs,
             links,
             administrator: parts.administrator,
+            audit: parts.audit,
             authenticator: Authenticator::new(settings.authentication, tables.clone(), environment.clock.clone()),
             policies: PolicyCache::default(),
             browsers: BrowserPolicy::new(&settings),
@@ -150,7 +156,13 @@ impl Gateway {
         let outcome = self.admit(RequestBody::new(body, Reservation::empty(&self.bodies)), None);
         let received_at = self.environment.clock.elapsed();
         let received = ReceivedRequest { received_at, is_read_whole: true, outcome };
-        let call = Call { id: &self.ids.next(), head: &head, peer: Peer::default(), received: &received };
+        let call = Call {
+            id: &self.ids.next(),
+            head: &head,
+            peer: Peer::default(),
+            received: &received,
+            trail: Trail::default(),
+        };
         let service = DynamoDb { operation: Some(operation), ..DynamoDb::default() };
         let response = self.answer(service, &call).await;
         (response.status().as_u16(), response.body().pieces().flatten().copied().collect())

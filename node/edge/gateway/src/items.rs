@@ -1,6 +1,7 @@
 //! Operations on items, whatever they are asked in: finds the table, and sends commands to its partitions.
 
 use crate::{
+    audit::Trail,
     dynamodb::OperationHandler,
     fan_out::{self, consistency},
 };
@@ -43,6 +44,7 @@ impl OperationHandler<'_> {
     ) -> Result<Result<Reply, Refusal>, ApiError> {
         let (mut routed, read) = (input.command(table)?, consistency(input.consistency()));
         routed.command.set_writer(self.writer);
+        Trail::command(self, table.id, &routed.command);
         Ok(self.door.submit(table.id, routed.token, routed.command, read, self.deadline).await)
     }
 
@@ -96,7 +98,7 @@ impl OperationHandler<'_> {
     pub(crate) async fn read_batch(&mut self, input: &BatchGetItem) -> Result<(TablesByName, Outcomes), ApiError> {
         let operation = self.operation;
         let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
-        let outcomes = fan_out::batch(self.door, input.commands(&tables)?, self.deadline).await;
+        let outcomes = fan_out::batch(self.door, Trail::batch(self, input.commands(&tables)?), self.deadline).await;
         Ok((tables, outcomes))
     }
 
@@ -105,7 +107,7 @@ impl OperationHandler<'_> {
         let operation = self.operation;
         let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
         let commands = self.with_writer(input.commands(&tables)?);
-        let outcomes = fan_out::batch(self.door, commands, self.deadline).await;
+        let outcomes = fan_out::batch(self.door, Trail::batch(self, commands), self.deadline).await;
         Ok((tables, outcomes))
     }
 

@@ -9,6 +9,7 @@
 mod accelerator;
 mod admin;
 mod admission;
+mod audit;
 mod authentication;
 mod authorization;
 mod body;

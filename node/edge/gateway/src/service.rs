@@ -3,6 +3,7 @@
 use crate::{
     accelerator::Accelerator,
     admin::Admin,
+    audit::{Audited, Trail},
     authorization::Peer,
     body::BODY_BYTES_MAX,
     dynamodb::DynamoDb,
@@ -72,6 +73,7 @@ pub(crate) struct Call<'c> {
     pub head: &'c request::Parts,
     pub peer: Peer,
     pub received: &'c ReceivedRequest,
+    pub trail: Trail,
 }
 
 impl<'c> Call<'c> {
@@ -156,7 +158,9 @@ impl Gateway {
         if let Ok(admitted) = &received.outcome {
             self.check_trace(&mut head.headers, admitted.caller.as_ref());
         }
-        let mut response = self.answer(service, &Call { id: &id, head, peer: client.peer, received: &received }).await;
+        let mut response = self
+            .answer(service, &Call { id: &id, head, peer: client.peer, received: &received, trail: Trail::default() })
+            .await;
         // The rest of the body would be taken for the next request.
         if !received.is_read_whole && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -166,21 +170,27 @@ impl Gateway {
 
     /// Has a service answer a request.
     pub(crate) async fn answer<S: Service>(&self, mut service: S, call: &Call<'_>) -> Response<ReplyBody> {
-        let outcome = self.catch_panic(call.id, service.answer(self, call)).await;
-        self.complete(&service, call, outcome.unwrap_or_else(|| Err(ApiError::internal().into())))
+        let mut audited = Audited::begin(self, call, S::NAME, service.operation());
+        let outcome = match audited.wait_for_room().await {
+            Ok(()) => self.catch_panic(call.id, service.answer(self, call)).await,
+            Err(error) => Some(Err(error.into())),
+        };
+        self.complete(&service, call, audited, outcome.unwrap_or_else(|| Err(ApiError::internal().into())))
     }
 
     /// Refuses a request that is for no service, in DynamoDB's format.
     pub(crate) fn refuse(&self, head: &request::Parts, peer: Peer, error: ApiError) -> Response<ReplyBody> {
         let (id, received) = (self.ids.next(), self.refused_unread(error.clone()));
-        self.complete(&DynamoDb::default(), &Call { id: &id, head, peer, received: &received }, Err(error))
+        let call = Call { id: &id, head, peer, received: &received, trail: Trail::default() };
+        self.complete(&DynamoDb::default(), &call, Audited::begin(self, &call, DynamoDb::NAME, None), Err(error))
     }
 
-    /// Makes an outcome the response, and records it in metrics and log.
+    /// Makes an outcome the response, and records it in metrics, log and audit log.
     fn complete<S: Service>(
         &self,
         service: &S,
         call: &Call<'_>,
+        audited: Audited<'_>,
         outcome: Result<Response<ReplyBody>, S::Error>,
     ) -> Response<ReplyBody> {
         let took = self.environment.clock.elapsed().saturating_sub(call.received.received_at);
@@ -201,6 +211,8 @@ impl Gateway {
         if !is_complete {
             reply::insert_id(response.headers_mut(), call.id);
         }
+        // Another region has the name of its error in its own audit log.
+        audited.end(error.clone().or_else(|| (!response.status().is_success()).then(|| "ErrorOfOtherRegion".into())));
         self.record(&CompletedRequest {
             id: call.id,
             caller: call.caller().map(|caller| caller.access_key.as_str()),

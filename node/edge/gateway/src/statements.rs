@@ -1,6 +1,6 @@
 //! PartiQL: ExecuteStatement and BatchExecuteStatement.
 
-use crate::{dynamodb::OperationHandler, fan_out};
+use crate::{audit::Trail, dynamodb::OperationHandler, fan_out};
 use stator_api::{
     ApiError,
     operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables},
@@ -27,6 +27,7 @@ impl OperationHandler<'_> {
             Execution::Write(routed) => {
                 let (token, mut command) = (routed.token, routed.command);
                 command.set_writer(self.writer);
+                Trail::command(self, table.id, &command);
                 let outcome = self.door.submit(table.id, token, command, Consistency::Strong, self.deadline).await;
                 input.render_written(table, outcome, &mut self.out)
             }
@@ -49,7 +50,7 @@ impl OperationHandler<'_> {
         }
         input.authorize(|action| self.authorize(action));
         let (batch, commands) = input.commands(&tables);
-        let outcomes = fan_out::batch(self.door, self.with_writer(commands), self.deadline).await;
+        let outcomes = fan_out::batch(self.door, Trail::batch(self, self.with_writer(commands)), self.deadline).await;
         input.render(&tables, &batch, outcomes, &mut self.out)
     }
 }

@@ -1,6 +1,6 @@
 //! TransactWriteItems, TransactGetItems and ExecuteTransaction.
 
-use crate::dynamodb::OperationHandler;
+use crate::{audit::Trail, dynamodb::OperationHandler};
 use stator_api::{
     ApiError,
     operation::{
@@ -37,6 +37,7 @@ impl OperationHandler<'_> {
     }
 
     async fn write(&self, writes: &[PlacedWrite], request: Option<RequestToken>) -> Result<Transacted, Refusal> {
+        Trail::writes(self, writes);
         let mut writes = writes.to_vec();
         writes.iter_mut().for_each(|placed| placed.write.set_writer(self.writer));
         self.gateway.coordinator.write(writes, request, self.deadline).await
@@ -67,7 +68,7 @@ impl OperationHandler<'_> {
     async fn execute_on(&mut self, input: &ExecuteTransaction, tables: &TablesByName) -> Result<(), ApiError> {
         match input.transaction(tables)? {
             Transaction::Reads(reads) => {
-                let got = self.gateway.coordinator.get(reads.gets(), self.deadline).await?;
+                let got = self.gateway.coordinator.get(Trail::gets(self, reads.gets()), self.deadline).await?;
                 input.render_read(tables, &reads, &got, &mut self.out)
             }
             Transaction::Writes(writes, request) => {
@@ -86,12 +87,12 @@ impl OperationHandler<'_> {
         input: &TransactGetItems,
     ) -> Result<(TablesByName, Vec<Got>), ApiError> {
         let mut tables = self.authorized_tables(input.actions()).await?;
-        let mut got = self.gateway.coordinator.get(input.gets(&tables)?, self.deadline).await;
+        let mut got = self.gateway.coordinator.get(Trail::gets(self, input.gets(&tables)?), self.deadline).await;
         if got == Err(Refusal::NoSuchTable)
             && let Some(successors) = self.find_recreated_tables(&tables, input.actions()).await?
         {
             tables = successors;
-            got = self.gateway.coordinator.get(input.gets(&tables)?, self.deadline).await;
+            got = self.gateway.coordinator.get(Trail::gets(self, input.gets(&tables)?), self.deadline).await;
         }
         Ok((tables, got?))
     }

@@ -6,6 +6,7 @@
 
 use crate::{
     hello::{Caller, Mistrust},
+    join::{Admission, stranger_address},
     lane::{CONNECT_MAX, Lane, service_numbered},
     link::own_bodies,
     network::Local,
@@ -23,6 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 /// The gRPC service.
 pub(crate) struct Answerer {
     pub local: Arc<Local>,
+    pub admission: Arc<dyn Admission>,
 }
 
 #[tonic::async_trait]
@@ -31,11 +33,13 @@ impl link_server::Link for Answerer {
 
     async fn open(&self, request: Request<Streaming<Batch>>) -> Result<Response<Self::OpenStream>, Status> {
         let local = &self.local;
-        let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Stranger);
+        let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Stranger(None));
         if !matches!(caller, Caller::Proven(..)) {
             // Before anything is read.
             local.metrics.refused_peers.inc();
-            return Err(Status::permission_denied("only a node with a certificate of the cluster is served"));
+            let reason = "only a node with a certificate of the cluster is served";
+            self.admission.refused(reason, stranger_address(&request));
+            return Err(Status::permission_denied(reason));
         }
         let mut incoming = request.into_inner();
         let first = local.environment.timeout(CONNECT_MAX, incoming.message()).await;
@@ -70,6 +74,7 @@ impl Answerer {
         self.local.metrics.refused_peers.inc();
         tracing::warn!(cluster, "a node was refused: {mistrust}");
         let text = mistrust.to_string();
+        self.admission.refused(&text, None);
         match mistrust {
             Mistrust::Stranger(_) => Status::permission_denied(text),
             Mistrust::Misdirected(_) => Status::failed_precondition(text),

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 use stator_item::NodeId;
 use stator_proto::link::Hello;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
 /// The format of frames that this program writes and reads.
@@ -46,8 +46,8 @@ pub(crate) enum Mistrust {
 pub(crate) enum Caller {
     /// It was called, and TLS has verified the name that was demanded of it.
     Known,
-    /// It has no certificate.
-    Stranger,
+    /// It has no certificate, and comes from this address.
+    Stranger(Option<IpAddr>),
     /// It holds the key of this certificate, which an authority of the cluster signed. The token is cancelled when that is forgotten.
     Proven(CertificateDer<'static>, CancellationToken),
     /// The same for a certificate of a linked region.
@@ -80,7 +80,7 @@ impl Introduction<'_> {
         let node = NodeId(hello.node_id);
         match caller {
             Caller::Known => {}
-            Caller::Stranger | Caller::Region(..) => {
+            Caller::Stranger(_) | Caller::Region(..) => {
                 return Err(Mistrust::Stranger("only a node with a certificate of the cluster is served"));
             }
             Caller::Proven(certificate, _) if bears_name(certificate, &node_name(&own.cluster, node)) => {}

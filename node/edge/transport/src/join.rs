@@ -3,6 +3,7 @@
 use crate::{
     dial::{Demand, dial},
     error::TransportError,
+    hello::Caller,
     lane::CONNECT_MAX,
     secret::{Fingerprint, JoinSecret},
     security::{certificates, client_of},
@@ -13,7 +14,7 @@ use stator_proto::{
     join::{JoinReply, JoinRequest, join_client::JoinClient, join_server},
     region::{MeetReply, MeetRequest},
 };
-use std::{sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
 /// A request and its reply are small, except for the list of nodes.
@@ -47,10 +48,18 @@ impl Refusal {
 /// Decides who joins, and makes it a node; and which clusters are linked with this one.
 pub trait Admission: Send + Sync + 'static {
     /// Checks the request's token, gives the node its id, and signs its certificate.
-    fn admit(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinReply, Refusal>>;
+    fn admit(&self, request: JoinRequest, from: Option<IpAddr>) -> BoxFuture<'static, Result<JoinReply, Refusal>>;
 
     /// Checks the request's token, and links the clusters.
-    fn meet(&self, request: MeetRequest) -> BoxFuture<'static, Result<MeetReply, Refusal>>;
+    fn meet(&self, request: MeetRequest, from: Option<IpAddr>) -> BoxFuture<'static, Result<MeetReply, Refusal>>;
+
+    /// Is told of who wanted to speak as a node of the cluster, and was refused.
+    fn refused(&self, _reason: &str, _from: Option<IpAddr>) {}
+}
+
+/// Where a call without a certificate comes from.
+pub(crate) fn stranger_address<T>(request: &Request<T>) -> Option<IpAddr> {
+    if let Some(Caller::Stranger(address)) = request.extensions().get() { *address } else { None }
 }
 
 /// Asks the node at HOST:PORT to be let into its cluster, for at most `deadline`. Sets the request's token from the secret.
@@ -139,7 +148,8 @@ pub(crate) fn service(admission: Arc<dyn Admission>) -> join_server::JoinServer<
 #[tonic::async_trait]
 impl join_server::Join for Joiner {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
-        let admitted = self.admission.admit(request.into_inner()).await;
+        let from = stranger_address(&request);
+        let admitted = self.admission.admit(request.into_inner(), from).await;
         admitted.map(Response::new).map_err(|refusal| refusal.status("join"))
     }
 }

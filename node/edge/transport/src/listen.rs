@@ -77,6 +77,7 @@ async fn prove(local: Arc<Local>, stream: TcpStream, place: Place, ready: mpsc::
     if stream.set_nodelay(true).is_err() {
         return; // it has ended already
     }
+    let address = stream.peer_addr().ok().map(|address| address.ip());
     let handshake = TlsAcceptor::from(local.tls.read().server.clone()).accept(stream);
     let proven = tokio::select! {
         biased;
@@ -87,9 +88,11 @@ async fn prove(local: Arc<Local>, stream: TcpStream, place: Place, ready: mpsc::
     let Some(Ok(stream)) = proven else { return };
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     // TLS says only that somebody known has signed it.
-    let Some(caller) = certificate.map_or(Some(Caller::Stranger), |shown| local.callers.of(shown)) else { return };
+    let Some(caller) = certificate.map_or(Some(Caller::Stranger(address)), |shown| local.callers.of(shown)) else {
+        return;
+    };
     let stay = match &caller {
-        Caller::Stranger => {
+        Caller::Stranger(_) => {
             let environment = local.environment.clone();
             let leave = async move {
                 environment.timeout(STRANGER_LIFE, place.lost()).await;

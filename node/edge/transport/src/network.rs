@@ -115,8 +115,8 @@ impl TonicNetwork {
     /// Answers other nodes, those that want to join, and other regions, until [`TonicNetwork::stop`].
     pub fn listen(&self, listener: TcpListener, admission: Arc<dyn Admission>) {
         let message_bytes_max = self.local.limits.message_bytes_max();
-        let links =
-            LinkServer::new(Answerer { local: self.local.clone() }).max_decoding_message_size(message_bytes_max);
+        let links = LinkServer::new(Answerer { local: self.local.clone(), admission: admission.clone() })
+            .max_decoding_message_size(message_bytes_max);
         let server = tonic::transport::Server::builder()
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))

@@ -171,7 +171,11 @@ impl Handler for Gate {
 struct TokenOnly;
 
 impl Admission for TokenOnly {
-    fn admit(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinReply, Refusal>> {
+    fn admit(
+        &self,
+        request: JoinRequest,
+        _: Option<std::net::IpAddr>,
+    ) -> BoxFuture<'static, Result<JoinReply, Refusal>> {
         Box::pin(async move {
             match &*request.zone {
                 _ if request.token != "open sesame" => Err(Refusal::WrongToken),
@@ -188,7 +192,11 @@ impl Admission for TokenOnly {
         })
     }
 
-    fn meet(&self, request: MeetRequest) -> BoxFuture<'static, Result<MeetReply, Refusal>> {
+    fn meet(
+        &self,
+        request: MeetRequest,
+        _: Option<std::net::IpAddr>,
+    ) -> BoxFuture<'static, Result<MeetReply, Refusal>> {
         Box::pin(async move {
             match &*request.account_id {
                 _ if request.token != "open sesame" => Err(Refusal::WrongToken),

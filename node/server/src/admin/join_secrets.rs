@@ -37,10 +37,9 @@ impl Administration {
 
     /// `wanted`: the id of a secret, or the secret itself.
     pub(super) async fn revoke(&self, wanted: &str) -> Result<(), Status> {
-        let of_secret = wanted.split_once('.').map(|(token, _)| id(&admission::hash(token)));
-        let wanted = of_secret.as_deref().unwrap_or(wanted);
-        let token = self.node.catalog().join_tokens().find(|(hash, _)| id(hash) == wanted).map(|(hash, _)| *hash);
+        let token = named(&self.node.catalog(), wanted);
         let unknown = || {
+            let wanted = id_of(wanted);
             let list = show::command("join-secret list", &self.data);
             Status::not_found(format!("no join secret has the id {wanted}: {list} shows those that are still good"))
         };
@@ -54,7 +53,18 @@ pub(super) fn reveal(catalog: &Catalog, token: Secret<String>) -> Result<String,
     Ok(JoinSecret::new(token.0, authority.fingerprint()).reveal())
 }
 
+/// `wanted`: the id of a secret, or the secret itself.
+fn id_of(wanted: &str) -> String {
+    wanted.split_once('.').map_or_else(|| wanted.to_owned(), |(token, _)| id(&admission::hash(token)))
+}
+
+/// The join secret that is meant by either.
+pub(super) fn named(catalog: &Catalog, wanted: &str) -> Option<JoinTokenHash> {
+    let wanted = id_of(wanted);
+    catalog.join_tokens().find(|(hash, _)| id(hash) == wanted).map(|(hash, _)| *hash)
+}
+
 /// Tells join secrets apart, and lets nobody join.
-fn id(hash: &JoinTokenHash) -> String {
+pub(super) fn id(hash: &JoinTokenHash) -> String {
     hex::encode(&hash.0[..6])
 }

@@ -46,6 +46,10 @@ impl Administrator for RemoteCalls {
             }
         })
     }
+
+    fn parameters(&self, operation: &str, body: &[u8]) -> serde_json::Value {
+        super::audit::parameters(&self.0.node.catalog(), operation, body)
+    }
 }
 
 async fn tail(admin: &Administration, request: TailRequest, rights: Rights<'_>) -> Result<Vec<TailReply>, ApiError> {

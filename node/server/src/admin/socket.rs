@@ -1,11 +1,10 @@
 //! The Unix socket: served by the node, mode 0600 in a directory of mode 0700, to callers with the token.
 
-use super::{Administration, Token};
+use super::{Administration, Token, audit};
 use crate::error::ServerError;
 use futures::{FutureExt, TryFutureExt, future, stream};
 use http::{Request, Response};
 use stator_environment::{BoxFuture, Random};
-use stator_proto::admin::admin_server::AdminServer;
 use std::{
     fs::{self, Permissions},
     io,
@@ -16,7 +15,7 @@ use std::{
 use tokio::{net::UnixListener, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, body::Body};
-use tower::{ServiceExt, service_fn};
+use tower::service_fn;
 
 /// Its name in the data directory.
 const SOCKET: &str = "admin.sock";
@@ -47,14 +46,8 @@ impl Socket {
     pub fn serve(path: PathBuf, administration: Arc<Administration>) -> Result<Socket, ServerError> {
         let token = Token::make(&path, &*administration.environment.random)?;
         let stopping = administration.stopping.clone();
-        let server = AdminServer::from_arc(administration);
         Socket::listen(path, stopping, move |call| {
-            let (checked, server) = (token.check(call.headers()), server.clone());
-            Box::pin(async move {
-                checked?;
-                let Ok(response) = server.oneshot(call).await;
-                Ok(response)
-            })
+            Box::pin(audit::answer(administration.clone(), token.check(call.headers()), call))
         })
     }
 

@@ -90,6 +90,10 @@ impl Administration {
             let shows = show::command("authority", &self.data);
             warnings.push(format!("the certificate authority is being replaced: {shows} shows for whom that waits"));
         }
+        if self.audit.is_behind() {
+            let node = self.node.id();
+            warnings.push(format!("the audit log of node {node} is not written: look at its disk, and at its log"));
+        }
         warnings.extend(self.runner.known_refusal().map(|refusal| refusal.to_string()));
         warnings
     }

@@ -43,6 +43,7 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
         stores_nothing: false,
         format: CLUSTER_FORMAT,
         place: settings.place,
+        audit: settings.audit,
         memory: settings.memory,
         storage: stator_storage::Settings {
             memory_bytes: settings.memory.0,

@@ -60,6 +60,7 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
         stores_nothing: false,
         format: settings.format,
         place: settings.place,
+        audit: settings.audit,
         memory,
         storage: stator_storage::Settings {
             memory_bytes: memory.0,

@@ -3,6 +3,7 @@
 use super::{SERVICE, requests};
 use crate::{
     admission::{Reservation, shed},
+    audit::{Audited, Trail},
     body::{BODY_BYTES_MAX, RequestBody},
     gateway::Gateway,
     receive::ReceivedRequest,
@@ -226,8 +227,14 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         let outcome = caller.and_then(|caller| gateway.admit(body, caller));
         let received = ReceivedRequest { received_at, is_read_whole: true, outcome };
         let id = gateway.ids.next();
-        let call = Call { id: &id, head: &self.head, peer: self.client.peer, received: &received };
-        let reply = asked.answer(gateway, &call, arguments).await;
+        let call =
+            Call { id: &id, head: &self.head, peer: self.client.peer, received: &received, trail: Trail::default() };
+        let mut audited = Audited::begin(gateway, &call, SERVICE, Some(method.name().into()));
+        let reply = match audited.wait_for_room().await {
+            Ok(()) => asked.answer(gateway, &call, arguments).await,
+            Err(error) => asked.refuse(gateway, &id, error),
+        };
+        audited.end(asked.refusal.map(|(name, _)| name.into()));
         self.record((&id, received_at), call.caller(), &asked, reply.len());
         reply
     }

@@ -257,6 +257,7 @@ impl Edge {
             logs: Some(logs),
             links: None,
             administrator: None,
+            audit: None,
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let address = listener.local_addr().expect("it listens");

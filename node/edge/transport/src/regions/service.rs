@@ -1,7 +1,11 @@
 //! Answers other clusters: linked ones, and those that come with a region secret.
 
 use super::MESSAGE_BYTES_MAX;
-use crate::{hello::Caller, join::Admission, network::Local};
+use crate::{
+    hello::Caller,
+    join::{Admission, stranger_address},
+    network::Local,
+};
 use stator_environment::REGION_BODY_BYTES_MAX;
 use stator_proto::region::{MeetReply, MeetRequest, Message, region_server};
 use std::sync::Arc;
@@ -31,7 +35,8 @@ pub(crate) fn services(
 #[tonic::async_trait]
 impl region_server::Region for RegionAnswerer {
     async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetReply>, Status> {
-        let met = self.admission.meet(request.into_inner()).await;
+        let from = stranger_address(&request);
+        let met = self.admission.meet(request.into_inner(), from).await;
         met.map(Response::new).map_err(|refusal| refusal.status("region"))
     }
 

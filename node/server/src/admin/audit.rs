@@ -1,0 +1,92 @@
+//! Every call over the socket is recorded, by its name. Of its request only what is listed here is told, and no text of an error, as
+//! either may hold a secret.
+
+use super::{Administration, join_secrets, remote::read};
+use crate::audit::Recorded;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Full, Limited};
+use prost::Message;
+use serde_json::{Value, json};
+use stator_audit::{Event, Identity, shortened};
+use stator_catalog::Catalog;
+use stator_gateway::ADMIN_REQUEST_BYTES_MAX;
+use stator_proto::admin::{self as calls, admin_server::AdminServer};
+use std::{sync::Arc, time::Duration};
+use tonic::{Code, Status, body::Body};
+use tower::ServiceExt;
+
+const REQUEST_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// `responseElements`, as an extension of a reply.
+#[derive(Clone)]
+pub(super) struct Made(pub Value);
+
+/// Answers a call if its token was `checked` with success.
+pub(super) async fn answer(
+    administration: Arc<Administration>,
+    checked: Result<(), Status>,
+    call: Request<Body>,
+) -> Result<Response<Body>, Status> {
+    let (head, body) = call.into_parts();
+    let name = head.uri.path().rsplit('/').next().unwrap_or_default();
+    if let Err(refusal) = checked {
+        let (identity, error_code) = (Identity::Stranger(None), Some(format!("{:?}", refusal.code())));
+        administration.audit.record(Event { identity, error_code, ..Event::own(name, Value::Null) });
+        return Err(refusal);
+    }
+    let body = tokio::time::timeout(REQUEST_WAIT_MAX, Limited::new(body, ADMIN_REQUEST_BYTES_MAX).collect()).await;
+    let body = body.map_err(|_| Status::deadline_exceeded("the request did not come in time"))?;
+    let body = body.map_err(Status::from_error)?.to_bytes();
+    let event = Event {
+        identity: Identity::Operator,
+        ..Event::own(name, parameters(&administration.node.catalog(), name, &body))
+    };
+    let mut recorded = Recorded::begin(&administration.audit, event);
+    let Ok(mut reply) = AdminServer::from_arc(administration).oneshot(Request::from_parts(head, Full::new(body))).await;
+    recorded.event.response = reply.extensions_mut().remove().map_or(Value::Null, |Made(made)| made);
+    let code = Status::from_header_map(reply.headers()).map(|status| status.code());
+    recorded.end(code.filter(|code| *code != Code::Ok).map(|code| format!("{code:?}")));
+    Ok(reply)
+}
+
+pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
+    fn of<M: Message + Default>(body: &[u8], told: impl FnOnce(M) -> Value) -> Value {
+        read(body).map_or(Value::Null, told)
+    }
+    // Only ids that there are: a secret may have been given in the place of its id.
+    let key = |id: String| json!({ "accessKeyId": catalog.access_keys().get(&id).map(|key| &key.id) });
+    let secret = |id: String| json!({ "id": join_secrets::named(catalog, &id).as_ref().map(join_secrets::id) });
+    let mut told = match name {
+        "CreateKey" => of(body, |call: calls::CreateKeyRequest| json!({ "description": call.description })),
+        "DisableKey" => of(body, |call: calls::DisableKeyRequest| key(call.access_key_id)),
+        "DeleteKey" => of(body, |call: calls::DeleteKeyRequest| key(call.access_key_id)),
+        "RemoveNode" => of(body, |call: calls::RemoveNodeRequest| json!({ "node": call.id })),
+        "JoinSecret" => {
+            of(body, |call: calls::JoinSecretRequest| json!({ "lifetimeMs": call.lifetime_ms, "uses": call.nodes_max }))
+        }
+        "RevokeJoinSecret" => of(body, |call: calls::RevokeJoinSecretRequest| secret(call.id)),
+        "RegionSecret" => of(
+            body,
+            |call: calls::RegionSecretRequest| json!({ "lifetimeMs": call.lifetime_ms, "withKeys": call.with_keys }),
+        ),
+        "AddRegion" => {
+            of(body, |call: calls::AddRegionRequest| json!({ "address": call.address, "withKeys": call.with_keys }))
+        }
+        "RemoveRegion" => of(body, |call: calls::RemoveRegionRequest| json!({ "region": call.name })),
+        "AccelerateTable" => of(body, |call: calls::AccelerateTableRequest| {
+            let promise = call.promise.map(|_| call.promise().as_str_name());
+            json!({ "tableName": call.table, "promise": promise, "forHttp": call.for_http })
+        }),
+        "ListConflicts" => of(body, |call: calls::ListConflictsRequest| json!({ "tableName": call.table })),
+        "Insights" => of(body, |call: calls::InsightsRequest| json!({ "tableName": call.table })),
+        "Tail" => of(body, |call: calls::TailRequest| json!({ "tableName": call.table })),
+        "FindLogs" => of(body, |call: calls::FindLogsRequest| json!({ "functionName": call.function })),
+        _ => Value::Null,
+    };
+    for member in told.as_object_mut().into_iter().flat_map(|members| members.values_mut()) {
+        if let Value::String(text) = member {
+            text.truncate(shortened(text).len());
+        }
+    }
+    told
+}
