@@ -1,0 +1,144 @@
+# Each test names all alerts that fire at a time, so it also shows which do not.
+rule_files:
+  - alerts.yaml
+
+tests:
+  - name: a restart is nothing, a node that stays down a ticket
+    interval: 1m
+    input_series:
+      - {series: 'up{job="stator", cluster="c", instance="1"}', values: 1x30}
+      - {series: 'stator_node_ready{job="stator", cluster="c", instance="1"}', values: 1x30}
+      - {series: 'stator_cluster_groups_without_majority{job="stator", cluster="c", instance="1"}', values: 0x30}
+      - {series: 'up{job="stator", cluster="c", instance="2"}', values: 1 0 0 1 0x20}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="StatorNodeDown", severity="ticket"}', value: 1}
+
+  - name: a node that is cut off wakes nobody
+    interval: 1m
+    input_series:
+      - {series: 'up{job="stator", cluster="c", instance="1"}', values: 1x30}
+      - {series: 'stator_node_ready{job="stator", cluster="c", instance="1"}', values: 1x30}
+      - {series: 'stator_cluster_groups_without_majority{job="stator", cluster="c", instance="1"}', values: 0x30}
+      - {series: 'up{job="stator", cluster="c", instance="2"}', values: 1x30}
+      - {series: 'stator_node_ready{job="stator", cluster="c", instance="2"}', values: 0x30}
+      - {series: 'stator_cluster_groups_without_majority{job="stator", cluster="c", instance="2"}', values: 4x30}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="StatorNodeDown", severity="ticket"}', value: 1}
+
+  - name: a node that only the others miss
+    interval: 1m
+    input_series:
+      - {series: 'up{job="stator", cluster="c", instance="1"}', values: 1x30}
+      - {series: 'stator_node_ready{job="stator", cluster="c", instance="1"}', values: 1x30}
+      - {series: 'stator_cluster_groups_without_majority{job="stator", cluster="c", instance="1"}', values: 0x30}
+      - {series: 'stator_cluster_nodes{job="stator", cluster="c", instance="1"}', values: 3x30}
+      - {series: 'stator_cluster_nodes_alive{job="stator", cluster="c", instance="1"}', values: 3x9 2x20}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="StatorNodeDown", severity="ticket"}', value: 1}
+
+  - name: some partitions lose their majority, and find it again
+    interval: 1m
+    input_series:
+      - {series: 'up{job="stator", cluster="c", instance="1"}', values: 1x30}
+      - {series: 'stator_node_ready{job="stator", cluster="c", instance="1"}', values: 1x30}
+      - {series: 'stator_cluster_groups_without_majority{job="stator", cluster="c", instance="1"}', values: 0 2 2 2 0x9}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="StatorUnavailable", severity="page"}', value: 1}
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+
+  - name: all nodes are down or wait at their start
+    interval: 1m
+    input_series:
+      - {series: 'up{job="stator", cluster="c", instance="1"}', values: 1x30}
+      - {series: 'stator_node_ready{job="stator", cluster="c", instance="1"}', values: 0x30}
+      - {series: 'stator_cluster_groups_without_majority{job="stator", cluster="c", instance="1"}', values: 0x30}
+      - {series: 'up{job="stator", cluster="c", instance="2"}', values: 0x30}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="StatorUnavailable", severity="page"}', value: 1}
+
+  - name: of impairments only a full disk wakes somebody
+    interval: 1m
+    input_series:
+      - {series: 'stator_cluster_impaired{job="stator", cluster="c", instance="1", reason="disk_full"}', values: 1x9}
+      - {series: 'stator_cluster_impaired{job="stator", cluster="c", instance="1", reason="clock_wrong"}', values: 1x9}
+      - {series: 'stator_cluster_impaired{job="stator", cluster="c", instance="1", reason="disk_stalled"}', values: 0 0 1 0x9}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="StatorNodeImpaired", severity="page", instance="1", reason="disk_full"}', value: 1}
+          - {labels: '{alertname="StatorNodeImpaired", severity="ticket", instance="1", reason="clock_wrong"}', value: 1}
+
+  - name: neither clients' mistakes nor one burst count, lasting failures do
+    interval: 1m
+    input_series:
+      - {series: 'stator_gateway_requests_total{job="stator", cluster="c", instance="1", operation="PutItem"}', values: 0+1000x30}
+      - {series: 'stator_gateway_errors_total{job="stator", cluster="c", instance="1", error="ValidationException"}', values: 0+500x30}
+      - {series: 'stator_gateway_errors_total{job="stator", cluster="c", instance="1", error="InternalServerError"}', values: 0 400x9 400+20x20}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="StatorRequestsFail", severity="page"}', value: 1}
+
+  - name: requests are shed
+    interval: 1m
+    input_series:
+      - {series: 'stator_gateway_requests_total{job="stator", cluster="c", instance="1", operation="PutItem"}', values: 0+1000x30}
+      - {series: 'stator_gateway_shed_requests_total{job="stator", cluster="c", instance="1"}', values: 0+20x30}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="StatorRequestsFail", severity="page"}', value: 1}
+
+  - name: an index falls behind and a function fails, while another gathers records
+    interval: 1m
+    input_series:
+      - {series: 'stator_consumers_lag_seconds{job="stator", cluster="c", instance="1", consumer="indexes"}', values: 0+60x30}
+      - {series: 'stator_consumers_lag_seconds{job="stator", cluster="c", instance="1", consumer="triggers"}', values: 300x30}
+      - {series: 'stator_triggers_failing{job="stator", cluster="c", instance="1", function="bad"}', values: 1x30}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="StatorConsumerBehind", severity="ticket", consumer="indexes"}', value: 1}
+          - {labels: '{alertname="StatorConsumerBehind", severity="ticket", function="bad"}', value: 1}

@@ -1,0 +1,64 @@
+# What to do about each: docs/operations.md. Tried by `promtool test rules alerts-test.yaml`.
+groups:
+  - name: stator
+    rules:
+      # One node that is cut off wakes nobody: it takes all of them.
+      - alert: StatorUnavailable
+        expr: |
+          count by (cluster) (up{job="stator"})
+          unless count by (cluster) (stator_node_ready == 1 and stator_cluster_groups_without_majority == 0)
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has no majority, or no node answers"
+          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorunavailable
+
+      # The last line finds a node that is no target any more, and still belongs to its cluster.
+      - alert: StatorNodeDown
+        expr: |
+          count by (cluster) (up{job="stator"} == 0 or stator_node_ready == 0)
+          or count by (cluster) (stator_cluster_nodes_alive < stator_cluster_nodes)
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "A node of cluster {{ $labels.cluster }} is down or cut off; stator status names it"
+          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statornodedown
+
+      # The others stand in for a stalled disk or a wrong clock. With a full disk writes are refused.
+      - alert: StatorNodeImpaired
+        expr: |
+          stator_cluster_impaired == 1
+        for: 2m
+        labels:
+          severity: '{{ if eq $labels.reason "disk_full" }}page{{ else }}ticket{{ end }}'
+        annotations:
+          summary: "Node {{ $labels.instance }} is impaired ({{ $labels.reason }})"
+          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statornodeimpaired
+
+      # Clients' own mistakes, and throttling by capacity, do not count. The window is shorter than `for`, so one burst wakes nobody.
+      - alert: StatorRequestsFail
+        expr: |
+          sum by (cluster) (
+            rate(stator_gateway_errors_total{error=~"InternalServerError|ServiceUnavailableException|ServiceException"}[2m])
+            or rate(stator_gateway_shed_requests_total[2m])
+          ) / sum by (cluster) (rate(stator_gateway_requests_total[2m])) > 0.01
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} fails {{ $value | humanizePercentage }} of its requests"
+          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorrequestsfail
+
+      # A mapping may gather records for five minutes.
+      - alert: StatorConsumerBehind
+        expr: |
+          max by (cluster, consumer) (stator_consumers_lag_seconds) > 600
+          or max by (cluster, function) (stator_triggers_failing)
+        for: 10m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Changes in cluster {{ $labels.cluster }} wait for {{ $labels.consumer }}{{ $labels.function }}"
+          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorconsumerbehind

@@ -1,0 +1,59 @@
+"""Alerts and dashboard of deploy/monitoring, and their page: Prometheus takes them, and a node serves what they name."""
+
+import json
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+from botocore.exceptions import ClientError
+
+import cluster as clusters
+from test_functions import lambda_client
+from test_status import create_function
+from test_triggers import STREAM, create_table
+
+ROOT = Path(__file__).parents[2]
+FOLDER = ROOT / "deploy" / "monitoring"
+ALERTS, DASHBOARD = (FOLDER / "alerts.yaml").read_text(), (FOLDER / "dashboard.json").read_text()
+PAGE = (ROOT / "docs" / "operations.md").read_text()
+
+
+def promtool(*words):
+    tool = subprocess.run([ROOT / "setup" / "promtool"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
+    subprocess.run([tool, *words], cwd=FOLDER, check=True)
+
+
+def test_alerts_fire_when_they_should_and_have_their_sections():
+    promtool("check", "config", "prometheus.yaml")
+    promtool("test", "rules", "alerts-test.yaml")
+    for alert in re.findall(r"alert: (\w+)", ALERTS):
+        assert f"\n### {alert}\n" in PAGE and f"#{alert.lower()}\n" in ALERTS
+        assert alert in (FOLDER / "alerts-test.yaml").read_text()
+
+
+def test_prometheus_reads_the_queries_of_the_dashboard(tmp_path):
+    queries = [target["expr"] for panel in json.loads(DASHBOARD)["panels"] for target in panel["targets"]]
+    rules = [{"record": f"panel:{number}", "expr": query.replace("$__rate_interval", "1m")} for number, query in enumerate(queries)]
+    (tmp_path / "rules").write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
+    promtool("check", "rules", tmp_path / "rules")
+
+
+def test_every_metric_that_is_named_is_served(tmp_path):
+    cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
+    try:
+        # Some have no series before something has gone wrong.
+        client, (node,) = cluster.client(), cluster.nodes
+        with pytest.raises(ClientError):
+            client.describe_table(TableName="orders")
+        create_table(client, "orders", StreamSpecification=STREAM)
+        create_function(cluster, "bad")
+        stream = client.describe_table(TableName="orders")["Table"]["LatestStreamArn"]
+        lambda_client(cluster).create_event_source_mapping(FunctionName="bad", EventSourceArn=stream, StartingPosition="TRIM_HORIZON")
+        client.put_item(TableName="orders", Item={"pk": {"S": "a"}})
+        for series in ('stator_triggers_failing{function="bad"}', 'stator_consumers_lag_seconds{consumer="triggers"}'):
+            clusters.wait_until(lambda: series in node.metrics(), what=series)
+        served = set(re.findall(r"^\w+", node.metrics(), re.MULTILINE))
+    finally:
+        cluster.kill()
+    assert set(re.findall(r"\bstator_\w+", ALERTS + DASHBOARD + PAGE)) - served == set()
