@@ -1,18 +1,21 @@
 //! Administration over the Unix socket in the data directory: whoever may open it and read the [`Token`] beside it administers the
-//! cluster.
+//! cluster. Some of the calls come through the clients' port, too: [`RemoteCalls`].
 
+mod audit;
 mod authority;
 mod conflicts;
 mod insights;
 mod join_secrets;
 mod logs;
 mod regions;
+mod remote;
 mod socket;
 mod status;
 mod tables;
 mod tail;
 mod token;
 
+pub use remote::RemoteCalls;
 pub use socket::{Socket, socket_path};
 pub use status::SILENCE_MAX;
 pub use token::Token;
@@ -20,7 +23,7 @@ pub use token::Token;
 use crate::{access_key, access_key::KeyPair};
 use stator_accelerator::Accelerator;
 use stator_catalog::{Accelerated, AccessKey, CatalogRefusal, Change};
-use stator_cluster::{ChangeError, Node};
+use stator_cluster::{ChangeError, NoMajority, Node};
 use stator_consumers::tail::TailParts;
 use stator_environment::Environment;
 use stator_functions::Runner;
@@ -56,6 +59,7 @@ pub struct Administration {
     /// What tails of streams stand on.
     pub tails: TailParts,
     pub logs: Arc<Logs>,
+    pub audit: Arc<stator_audit::Audit>,
     pub runner: Arc<Runner>,
     pub environment: Environment,
     pub data: PathBuf,
@@ -70,7 +74,12 @@ pub struct Administration {
 
 impl Administration {
     async fn change(&self, change: Change) -> Result<(), Status> {
-        self.node.change(change, self.node.deadline(CHANGE_MAX)).await.map(|_| ()).map_err(|error| refused(&error))
+        self.node.change(change, self.node.deadline(CHANGE_MAX)).await.map(|_| ()).map_err(|error| {
+            match (&error, NoMajority::seen_by(&self.node)) {
+                (ChangeError::DeadlinePassed, Some(missing)) => Status::unavailable(missing.to_string()),
+                _ => refused(&error),
+            }
+        })
     }
 }
 
@@ -91,7 +100,7 @@ impl admin_server::Admin for Administration {
     type TailStream = tail::TailReplies;
 
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<tail::TailReplies>, Status> {
-        self.tail_of(request.into_inner()).await.map(Response::new)
+        self.tail_of(request.into_inner()).await.map(|following| Response::new(following.replies()))
     }
 
     async fn list_keys(&self, _request: Request<ListKeysRequest>) -> Result<Response<ListKeysReply>, Status> {
@@ -109,7 +118,9 @@ impl admin_server::Admin for Administration {
         }
         access_key::create(&self.node, &pair, description, false).await.map_err(|error| refused(&error))?;
         let key = self.node.catalog().access_keys().get(&pair.id).map(shown);
-        Ok(Response::new(CreateKeyReply { key, secret_access_key: pair.secret.0.to_string() }))
+        let mut reply = Response::new(CreateKeyReply { key, secret_access_key: pair.secret.0.to_string() });
+        reply.extensions_mut().insert(audit::Made(serde_json::json!({ "accessKeyId": pair.id })));
+        Ok(reply)
     }
 
     async fn disable_key(&self, request: Request<DisableKeyRequest>) -> Result<Response<DisableKeyReply>, Status> {

@@ -4,6 +4,7 @@ use crate::{
     access_key::{self, KeyPair, RootKey},
     admin::{self, Administration, Socket},
     admission::JoinPolicy,
+    audit,
     commands::connection::{connect, endpoint},
     edge::{Edge, serve},
     error::ServerError,
@@ -11,13 +12,19 @@ use crate::{
     membership::{Standing, introduce},
     open_files::OpenFiles,
     renewal,
-    settings::{Place, Target, TtlChanges, accelerator::AcceleratorSettings, functions::FunctionSettings, size::Size},
+    settings::{
+        Place, Target, TtlChanges, accelerator::AcceleratorSettings, audit::AuditSettings, functions::FunctionSettings,
+        size::Size,
+    },
     show,
     shutdown::{Signals, failed},
     sockets::{Sockets, accelerator},
+    waiting::Waiting,
 };
 use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
+use serde_json::json;
+use stator_audit::{Audit, Event};
 use stator_cluster::{Node, NodeParts};
 use stator_consumers::tail::TailParts;
 use stator_environment::{Environment, Rows};
@@ -32,7 +39,10 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::{
+    sync::{oneshot, watch},
+    task::JoinHandle,
+};
 use tokio_util::sync::CancellationToken;
 
 /// The log can be purged, and a restart is short, only by what is durable in the rows.
@@ -56,6 +66,7 @@ pub struct NodeSettings {
     /// The newest format that the node says it reads.
     pub format: u32,
     pub place: Place,
+    pub audit: AuditSettings,
     pub memory: Size,
     pub storage: stator_storage::Settings,
     pub partitions: Option<u64>,
@@ -125,6 +136,7 @@ pub struct Running {
     edge: Edge,
     functions: NodeFunctions,
     socket: Socket,
+    audit: Arc<Audit>,
     rows: Arc<RocksRows>,
     failure: Arc<watch::Sender<Option<String>>>,
     background: Vec<JoinHandle<()>>,
@@ -202,7 +214,11 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         &mut opened.registry,
     )?);
     introduce(&network, &standing.member);
-    let join_policy = Arc::new(JoinPolicy::new(opened.environment.clone()));
+    let mut gateway = node_settings.gateway();
+    files.bound(&mut gateway);
+    let waiting = Waiting::new(&node_settings.data, (&sockets, &tls), &gateway, &standing.member)?;
+    let audit = audit::open(&node_settings, &standing.member, &opened.environment, &mut opened.registry)?;
+    let join_policy = Arc::new(JoinPolicy::new(opened.environment.clone(), audit.clone()));
     if let Some(listener) = sockets.peers {
         // Before the node starts: a majority of a cluster that starts anew has to hear each other for that.
         network.listen(listener, join_policy.clone());
@@ -225,31 +241,30 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         consensus_settings: settings.consensus.clone(),
         failure: opened.failure.clone(),
     };
-    let node = start_node(parts, &mut opened, &network).await?;
+    let node = start_node(parts, &mut opened, &network, waiting).await?;
     standing.joined()?;
     node.run("renewal", renewal::take_part(node.clone(), network.clone(), standing.credentials.clone()));
     let links = Links::start(&node, &mut opened.registry);
     join_policy.begin(links.clone());
     let region = standing.member.region.clone();
-    let root_key = root_key(&mut node_settings, &node, &endpoint_url, &region).await?;
+    let root_key = root_key(&mut node_settings, &node, &audit, &endpoint_url, &region).await?;
     let following = standing.follow(node.clone(), network.clone(), opened.failure.clone());
     let mut background =
         vec![tokio::spawn(following), tokio::spawn(flush_often(opened.rows.clone(), opened.failure.clone()))];
     background.extend(sockets.signpost.map(|signpost| tokio::spawn(signpost.keep())));
-    let mut gateway = node_settings.gateway();
-    files.bound(&mut gateway);
     let (plain, plain_address) = Sockets::plain(is_tls, client_address).await?;
     let opened_parts = (&opened.environment, &mut opened.registry);
     let functions =
         functions::open((&node_settings.functions, is_tls), &node_settings.data, plain_address, &node, opened_parts)?;
     stator_jobs::start(&node, &settings, functions.functions.clone(), &mut opened.registry);
     let memory = node_settings.accelerator.start(&node, network.clone(), &mut opened.registry);
-    let administration = Administration {
+    let administration = Arc::new(Administration {
         node: node.clone(),
         links: links.clone(),
         accelerator: memory.clone(),
         tails: TailParts::new(&node, &mut opened.registry),
         logs: functions.logs.clone(),
+        audit: audit.clone(),
         runner: functions.runner.clone(),
         environment: opened.environment.clone(),
         data: node_settings.data.clone(),
@@ -258,16 +273,10 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         is_tls,
         started: opened.environment.clock.elapsed(),
         stopping: CancellationToken::new(),
-    };
-    let socket = Socket::serve(admin_path, administration)?;
-    let edge = serve(
-        gateway,
-        (sockets.clients, tls),
-        (plain, sockets.operators, accelerator),
-        (&links, &memory),
-        (&functions.functions, &functions.logs),
-        (opened.environment, opened.registry),
-    );
+    });
+    let socket = Socket::serve(admin_path, administration.clone())?;
+    let others = (plain, sockets.operators, accelerator);
+    let edge = serve(gateway, (sockets.clients, tls), others, &administration, &functions.functions, opened.registry);
     Ok(Running {
         url,
         endpoint_url,
@@ -280,6 +289,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         edge,
         functions,
         socket,
+        audit,
         rows: opened.rows,
         failure: opened.failure,
         background,
@@ -291,6 +301,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
 async fn root_key(
     node_settings: &mut NodeSettings,
     node: &Node,
+    audit: &Audit,
     endpoint_url: &str,
     region: &str,
 ) -> Result<RootKey, ServerError> {
@@ -299,7 +310,13 @@ async fn root_key(
     }
     let shell = |key: &KeyPair| show::access(endpoint_url, region, &key.id, &key.secret.0);
     let (random, given) = (&*node.environment().random, node_settings.root_key.take());
-    access_key::ensure_root(node, random, given, &node_settings.data, shell).await
+    let root_key = access_key::ensure_root(node, random, given, &node_settings.data, shell).await?;
+    if !matches!(root_key, RootKey::NotNeeded) {
+        let id = node.catalog().access_keys().iter().find(|key| key.is_root).map(|key| key.id.clone());
+        let response = json!({ "accessKeyId": id });
+        audit.record(Event { response, ..Event::own("CreateKey", json!({ "root": true })) });
+    }
+    Ok(root_key)
 }
 
 /// Who starts a node twice finds its port taken as well, and would not be helped by another one.
@@ -320,13 +337,17 @@ async fn start_node(
     parts: NodeParts,
     opened: &mut OpenedParts,
     network: &TonicNetwork,
+    waiting: Waiting,
 ) -> Result<Arc<Node>, ServerError> {
     let mut failure = opened.failure.subscribe();
+    let (show, shown) = oneshot::channel();
+    let answering = async { waiting.answer(shown.await.ok()?).await.err() };
     tokio::select! {
         biased;
         reason = failed(&mut failure) => Err(ServerError::Stopped(reason)),
         reason = network.outcast() => Err(ServerError::Stopped(reason)),
-        node = Node::start(parts, &mut opened.registry) => Ok(node?),
+        node = Node::start(parts, &mut opened.registry, |node| drop(show.send(node.clone()))) => Ok(node?),
+        Some(error) = answering => Err(error),
     }
 }
 
@@ -383,6 +404,7 @@ impl Running {
         }
         self.node.close().await;
         self.network.stop(NETWORK_STOP_MAX).await;
+        tokio::task::block_in_place(|| self.audit.close());
         flush(&self.rows).await.map_err(ServerError::Stopped)?;
         tracing::info!("stopped");
         Ok(())

@@ -69,8 +69,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node. Returns when its cluster has accepted this start; replicas open after that.
-    pub async fn start(parts: NodeParts, registry: &mut Registry) -> Result<Arc<Node>, ClusterError> {
+    /// Starts a node. Returns when its cluster has accepted this start; replicas open after that. `waits` is shown the node before, as
+    /// that takes for as long as there is no majority.
+    pub async fn start(
+        parts: NodeParts,
+        registry: &mut Registry,
+        waits: impl FnOnce(&Arc<Node>),
+    ) -> Result<Arc<Node>, ClusterError> {
         let NodeParts { node, start, founder, contacts, environment, network, rows, log, settings, .. } = parts;
         let (failure, regions) = (parts.failure, parts.regions);
         let clock = ClusterClock::new(environment.clock);
@@ -124,6 +129,7 @@ impl Node {
             tasks: Mutex::default(),
         });
         node.spawn_all(watching);
+        waits(&node);
         node.begin(start, founder).await?;
         node.heartbeats.compare_clocks().await;
         Ok(node)

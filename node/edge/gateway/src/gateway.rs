@@ -1,12 +1,14 @@
 //! The gateway: its dependencies, and what happens to every request, whichever service it is for.
 
 use crate::{
+    admin::Administrator,
     admission::{Budget, Reservation},
+    audit::Trail,
     authentication::Authenticator,
     authorization::{Peer, PolicyCache},
     body::RequestBody,
     browsers::{BrowserPolicy, Verdict},
-    dax::{AttributeLists, WrongSignatures},
+    dax::AttributeLists,
     dynamodb::DynamoDb,
     metrics::Metrics,
     receive::ReceivedRequest,
@@ -23,6 +25,7 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_api::{ApiError, Operation, arn::Owner};
+use stator_audit::Audit;
 use stator_cluster::{Accelerators, Deadline, Door, Tables};
 use stator_environment::Environment;
 use stator_invocation::{Functions, Logs};
@@ -52,6 +55,10 @@ pub struct GatewayParts {
     pub logs: Option<Arc<Logs>>,
     /// `None`: there are no other regions.
     pub links: Option<Arc<Links>>,
+    /// `None`: administration knows no operation.
+    pub administrator: Option<Arc<dyn Administrator>>,
+    /// `None`: nothing is recorded.
+    pub audit: Option<Arc<Audit>>,
 }
 
 /// The HTTP edge of one node.
@@ -61,7 +68,6 @@ pub struct Gateway {
     pub(crate) dax_door: Arc<dyn Door>,
     pub(crate) accelerators: Arc<Accelerators>,
     pub(crate) attribute_lists: AttributeLists,
-    pub(crate) wrong_signatures: WrongSignatures,
     pub(crate) coordinator: Coordinator,
     pub(crate) tables: Arc<dyn Tables>,
     pub(crate) ready: Ready,
@@ -71,6 +77,8 @@ pub struct Gateway {
     pub(crate) functions: Option<Arc<Functions>>,
     pub(crate) logs: Option<Arc<Logs>>,
     pub(crate) links: Option<Arc<Links>>,
+    pub(crate) administrator: Option<Arc<dyn Administrator>>,
+    pub(crate) audit: Option<Arc<Audit>>,
     pub(crate) authenticator: Authenticator,
     pub(crate) policies: PolicyCache,
     browsers: BrowserPolicy,
@@ -95,6 +103,8 @@ impl Gateway {
             functions,
             logs,
             links,
+            administrator: parts.administrator,
+            audit: parts.audit,
             authenticator: Authenticator::new(settings.authentication, tables.clone(), environment.clock.clone()),
             policies: PolicyCache::default(),
             browsers: BrowserPolicy::new(&settings),
@@ -107,7 +117,6 @@ impl Gateway {
             dax_door: parts.dax_door,
             accelerators: parts.accelerators,
             attribute_lists: AttributeLists::new(door.clone(), tables.clone()),
-            wrong_signatures: WrongSignatures::default(),
             environment,
             door,
             tables,
@@ -147,7 +156,13 @@ impl Gateway {
         let outcome = self.admit(RequestBody::new(body, Reservation::empty(&self.bodies)), None);
         let received_at = self.environment.clock.elapsed();
         let received = ReceivedRequest { received_at, is_read_whole: true, outcome };
-        let call = Call { id: &self.ids.next(), head: &head, peer: Peer::default(), received: &received };
+        let call = Call {
+            id: &self.ids.next(),
+            head: &head,
+            peer: Peer::default(),
+            received: &received,
+            trail: Trail::default(),
+        };
         let service = DynamoDb { operation: Some(operation), ..DynamoDb::default() };
         let response = self.answer(service, &call).await;
         (response.status().as_u16(), response.body().pieces().flatten().copied().collect())
