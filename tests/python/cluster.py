@@ -70,6 +70,7 @@ class Node:
         self.arguments, self.port, self.log, self.data = arguments, port, Path(log), data
         self.accelerator = None
         self.process = None
+        self.variables = {}
 
     @property
     def endpoint(self):
@@ -77,7 +78,7 @@ class Node:
 
     def start(self):
         environment = {name: value for name, value in os.environ.items() if not name.startswith("STATOR_")}
-        environment |= {"STATOR_ROOT_ACCESS_KEY": ROOT_KEY, "STATOR_ROOT_SECRET_KEY": ROOT_SECRET}
+        environment |= {"STATOR_ROOT_ACCESS_KEY": ROOT_KEY, "STATOR_ROOT_SECRET_KEY": ROOT_SECRET} | self.variables
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 [binary(), *self.arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment

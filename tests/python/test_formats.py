@@ -134,17 +134,35 @@ def works_on(clients):
     wait_until(have_worked, what="work of all clients")
 
 
-@pytest.fixture
-def former_cluster(tmp_path, monkeypatch):
-    """Three nodes of the former release, and a name that leads to all of them, as one in DNS does."""
-    cluster = clusters.started_nodes(tmp_path, 3, *FORMER)
+def end_without_loss(cluster, clients):
+    """No request has failed, and all that was acknowledged is there."""
+    for client in clients:
+        client.ends.set()
+    for client in clients:
+        client.join(30)
+        assert (client.is_alive(), client.failure) == (False, None)
+    pages = cluster.client().get_paginator("scan").paginate(TableName=TABLE, ConsistentRead=True)
+    stored = {json.dumps(item, sort_keys=True) for page in pages for item in page["Items"]}
+    written = [item for client in clients for items in client.acknowledged for item in items]
+    assert [item for item in written if json.dumps(item, sort_keys=True) not in stored] == []
+
+
+def all_nodes_by_one_name(cluster, monkeypatch):
+    """The name that clients call leads to all nodes, as one in DNS does."""
     addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", node.port)) for node in cluster.nodes]
     system = socket.getaddrinfo
 
     def look_up(host, *more, **named):
-        return random.sample(addresses, 3) if host == ALL_NODES else system(host, *more, **named)
+        return random.sample(addresses, len(addresses)) if host == ALL_NODES else system(host, *more, **named)
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
+
+
+@pytest.fixture
+def former_cluster(tmp_path, monkeypatch):
+    """Three nodes of the former release."""
+    cluster = clusters.started_nodes(tmp_path, 3, *FORMER)
+    all_nodes_by_one_name(cluster, monkeypatch)
     yield clusters.start(cluster)
     cluster.kill()
 
@@ -165,15 +183,7 @@ def test_a_cluster_is_upgraded_node_by_node_while_clients_work(former_cluster):
         node.start().wait_ready()
     wait_until(lambda: [node.status()["format"] for node in nodes] == [3, 3, 3], what="the new format")
     works_on(clients)
-    for client in clients:
-        client.ends.set()
-    for client in clients:
-        client.join(30)
-        assert (client.is_alive(), client.failure) == (False, None)
-    pages = former_cluster.client().get_paginator("scan").paginate(TableName=TABLE, ConsistentRead=True)
-    stored = {json.dumps(item, sort_keys=True) for page in pages for item in page["Items"]}
-    written = [item for client in clients for items in client.acknowledged for item in items]
-    assert [item for item in written if json.dumps(item, sort_keys=True) not in stored] == []
+    end_without_loss(former_cluster, clients)
     is_refused_with_the_former_program(nodes[-1])
 
 

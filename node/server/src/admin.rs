@@ -7,6 +7,7 @@ mod conflicts;
 mod insights;
 mod join_secrets;
 mod logs;
+mod recovery;
 mod regions;
 mod remote;
 mod socket;
@@ -22,8 +23,8 @@ pub use token::Token;
 
 use crate::{access_key, access_key::KeyPair};
 use stator_accelerator::Accelerator;
-use stator_catalog::{Accelerated, AccessKey, CatalogRefusal, Change};
-use stator_cluster::{ChangeError, NoMajority, Node};
+use stator_catalog::{Accelerated, AccessKey, CatalogRefusal, Change, decommission::groups_count};
+use stator_cluster::{ChangeError, NoMajority, Node, decommission};
 use stator_consumers::tail::TailParts;
 use stator_environment::Environment;
 use stator_functions::Runner;
@@ -140,11 +141,9 @@ impl admin_server::Admin for Administration {
 
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<RemoveNodeReply>, Status> {
         let id = NodeId(request.into_inner().id);
-        let catalog = self.node.catalog();
-        let members = catalog.partitions().flat_map(|partition| &partition.members);
-        let replicas_lost = members.filter(|member| member.node == id).count() as u64;
-        self.change(Change::RemoveNode { id }).await?;
-        Ok(Response::new(RemoveNodeReply { replicas_lost }))
+        let replicas_lost = groups_count(&self.node.catalog(), id) as u64;
+        decommission(&self.node, id, self.node.deadline(CHANGE_MAX)).await.map_err(|error| refused(&error))?;
+        Ok(Response::new(RemoveNodeReply { replicas_lost, is_own: id == self.node.id() }))
     }
 
     async fn join_secret(&self, request: Request<JoinSecretRequest>) -> Result<Response<JoinSecretReply>, Status> {

@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 use stator_audit::{Audit, Event, Identity, shortened};
 use stator_catalog::{AcceleratorChange, Authorities, Catalog, Change, JoinTokenHash, NodeInfo, Outcome};
 use stator_cluster::{ChangeError, Node};
-use stator_environment::{BoxFuture, Environment};
+use stator_environment::BoxFuture;
 use stator_item::NodeId;
 use stator_regions::Links;
 use stator_transport::{Admission, JoinReply, JoinRequest, JoinedNode, MeetReply, MeetRequest, Refusal};
@@ -20,14 +20,13 @@ pub const ADMIT_MAX: Duration = Duration::from_secs(8);
 
 /// Answers once the node has started; it listens sooner, as other nodes have to reach it to let it start.
 pub struct JoinPolicy {
-    environment: Environment,
     audit: Arc<Audit>,
     links: OnceLock<Arc<Links>>,
 }
 
 impl JoinPolicy {
-    pub fn new(environment: Environment, audit: Arc<Audit>) -> JoinPolicy {
-        JoinPolicy { environment, audit, links: OnceLock::new() }
+    pub fn new(audit: Arc<Audit>) -> JoinPolicy {
+        JoinPolicy { audit, links: OnceLock::new() }
     }
 
     /// The node has started.
@@ -43,13 +42,12 @@ impl JoinPolicy {
 
 impl Admission for JoinPolicy {
     fn admit(&self, request: JoinRequest, from: Option<IpAddr>) -> BoxFuture<'static, Result<JoinReply, Refusal>> {
-        let (links, environment) = (self.links(), self.environment.clone());
+        let links = self.links();
         let told = json!({ "address": shortened(&request.advertised_address), "zone": shortened(&request.zone) });
         let event = Event { identity: Identity::Stranger(None), address: from, ..Event::own("JoinNode", told) };
         let mut recorded = Recorded::begin(&self.audit, event);
         Box::pin(async move {
-            let outcome =
-                async { admit(links?.node(), &environment, request, &mut recorded.event.identity).await }.await;
+            let outcome = async { admit(links?.node(), request, &mut recorded.event.identity).await }.await;
             recorded.event.response = outcome.as_ref().map_or(Value::Null, |reply| json!({ "node": reply.node_id }));
             end(recorded, outcome)
         })
@@ -91,18 +89,13 @@ fn end<R>(mut recorded: Recorded, outcome: Result<R, Refusal>) -> Result<R, Refu
 }
 
 /// `caller` is set once his secret is found good.
-async fn admit(
-    node: &Node,
-    environment: &Environment,
-    request: JoinRequest,
-    caller: &mut Identity,
-) -> Result<JoinReply, Refusal> {
+async fn admit(node: &Node, request: JoinRequest, caller: &mut Identity) -> Result<JoinReply, Refusal> {
     let directory = <[u8; 16]>::try_from(&request.attempt_id[..])
         .map_err(|_| Refusal::Impossible("the attempt's id must have 16 bytes".to_owned()))?;
     let (directory, token) = (u128::from_be_bytes(directory), hash(&request.token));
     let deadline = node.deadline(ADMIT_MAX);
     // Anybody may ask: who has no good secret must not have the cluster write. One just made or used may not be known here yet.
-    let admits = |catalog: &Catalog| catalog.admits(directory, &token, environment.clock.wall_ms());
+    let admits = |catalog: &Catalog| catalog.admits(directory, &token, node.environment().clock.wall_ms());
     if !admits(&node.catalog()) {
         let newest = node.fresh_catalog(deadline).await.ok_or_else(|| refusal(ChangeError::DeadlinePassed))?;
         if !admits(&newest) {

@@ -89,6 +89,7 @@ impl NodeSettings {
         settings.cluster.tables_max = self.tables_max;
         settings.cluster.time_to_live_at_any_time = self.ttl_changes == TtlChanges::Unlimited;
         settings.consumers.policies_are_enforced = self.authentication == Authentication::Verify;
+        settings.replica.request_tokens_bytes_max = usize::try_from(self.memory.0 / 4).unwrap_or(usize::MAX);
         settings.replica.throttling = self.throttling;
         settings
     }
@@ -218,7 +219,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
     files.bound(&mut gateway);
     let waiting = Waiting::new(&node_settings.data, (&sockets, &tls), &gateway, &standing.member)?;
     let audit = audit::open(&node_settings, &standing.member, &opened.environment, &mut opened.registry)?;
-    let join_policy = Arc::new(JoinPolicy::new(opened.environment.clone(), audit.clone()));
+    let join_policy = Arc::new(JoinPolicy::new(audit.clone()));
     if let Some(listener) = sockets.peers {
         // Before the node starts: a majority of a cluster that starts anew has to hear each other for that.
         network.listen(listener, join_policy.clone());
@@ -241,7 +242,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         consensus_settings: settings.consensus.clone(),
         failure: opened.failure.clone(),
     };
-    let node = start_node(parts, &mut opened, &network, waiting).await?;
+    let node = start_node(parts, &mut opened, &network, (waiting, audit.clone())).await?;
     standing.joined()?;
     node.run("renewal", renewal::take_part(node.clone(), network.clone(), standing.credentials.clone()));
     let links = Links::start(&node, &mut opened.registry);
@@ -337,18 +338,23 @@ async fn start_node(
     parts: NodeParts,
     opened: &mut OpenedParts,
     network: &TonicNetwork,
-    waiting: Waiting,
+    (waiting, audit): (Waiting, Arc<Audit>),
 ) -> Result<Arc<Node>, ServerError> {
     let mut failure = opened.failure.subscribe();
     let (show, shown) = oneshot::channel();
-    let answering = async { waiting.answer(shown.await.ok()?).await.err() };
+    let answering = async { waiting.answer(shown.await.ok()?, audit).await.err() };
     tokio::select! {
-        biased;
-        reason = failed(&mut failure) => Err(ServerError::Stopped(reason)),
-        reason = network.outcast() => Err(ServerError::Stopped(reason)),
-        node = Node::start(parts, &mut opened.registry, |node| drop(show.send(node.clone()))) => Ok(node?),
-        Some(error) = answering => Err(error),
+            biased;
+            reason = failed(&mut failure) => Err(ServerError::Stopped(reason)),
+            reason = network.outcast() => Err(ServerError::Stopped(reason)),
+            node = Node::start(parts, &mut opened.registry, |node| drop(show.send(node.clone()))) => {
+     let node = node?;
+     // From here on the wall clock is the cluster's.
+     opened.environment = node.environment().clone();
+     Ok(node)
     }
+            Some(error) = answering => Err(error),
+        }
 }
 
 async fn flush_often(rows: Arc<RocksRows>, failure: Arc<watch::Sender<Option<String>>>) {

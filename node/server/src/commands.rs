@@ -10,6 +10,7 @@ mod join_secret;
 mod keys;
 mod logs;
 mod nodes;
+mod recover;
 mod regions;
 mod start;
 mod status;
@@ -30,6 +31,7 @@ pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
         Command::Accelerator(settings) => start::run(*settings, true),
         Command::Keys { command, target } => ask(keys::run(command, target)),
         Command::Nodes { command, target } => ask(nodes::run(command, target)),
+        Command::Recover(settings) => ask(recover::run(settings)),
         Command::Regions { command, target } => ask(regions::run(command, target)),
         Command::JoinSecret { command, wanted, target } => ask(join_secret::run(command, wanted, target)),
         Command::Authority { command, target, json } => ask(authority::run(command, target, json)),

@@ -5,8 +5,8 @@ use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric},
     metrics::{MetricType, gauge::ConstGauge},
 };
-use stator_catalog::{Accelerated, Catalog, ProcessingResult};
-use stator_cluster::{NoMajority, Node};
+use stator_catalog::{Accelerated, Catalog, ProcessingResult, decommission::is_leaving};
+use stator_cluster::{Impairment, NoMajority, Node};
 use stator_consumers::function_name;
 use stator_gateway::Ready;
 use stator_proto::admin::{FailingFunction, failing_function::Reason};
@@ -22,10 +22,19 @@ pub fn readiness(node: &Node) -> Result<(), String> {
     if !node.is_ready() {
         return Err("the node does not follow the catalog yet".to_owned());
     }
-    let Some(missing) = NoMajority::seen_by(node) else { return Ok(()) };
     let (catalog, alive) = (node.catalog(), node.alive());
+    if is_leaving(&catalog, node.id()) {
+        return Err("the node is leaving the cluster".to_owned());
+    }
     let (heard, silent): (Vec<_>, Vec<_>) =
         Accelerated(&catalog).storing_nodes().partition(|other| alive.contains(&other.id));
+    let is_full = |id| node.impairments.of(id).contains(&Impairment::DiskFull);
+    // Where most disks are full, no other node does better, and deletes have to get in.
+    let with_room = heard.iter().filter(|other| !is_full(other.id)).count();
+    if is_full(node.id()) && Accelerated(&catalog).stores(node.id()) && 2 * with_room > heard.len() + silent.len() {
+        return Err("the node's disk is nearly full".to_owned());
+    }
+    let Some(missing) = NoMajority::seen_by(node) else { return Ok(()) };
     // Where a large cluster has lost some partitions, all of its nodes lack them alike. If they all left the balancer, nobody would be
     // served the rest.
     let serves_the_rest = heard.len() > silent.len() && missing.groups < catalog.partitions().count();

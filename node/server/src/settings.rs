@@ -67,6 +67,8 @@ pub enum Command {
         #[command(flatten)]
         target: AnyTarget,
     },
+    /// Starts anew from the surviving nodes when a majority is lost for good; without --lost it only says what that may lose
+    Recover(cluster::RecoverSettings),
     /// Links with other clusters, each a region
     Regions {
         #[command(subcommand)]
@@ -209,6 +211,9 @@ pub struct StartSettings {
     /// Memory that the node may use [default: half of the machine's]
     #[arg(long, env = "STATOR_MEMORY", value_name = "SIZE", help_heading = "Data")]
     pub memory: Option<Size>,
+    /// With less free disk space, writes but deletes are refused [default: 1GiB, or a quarter of a smaller disk]
+    #[arg(long, env = "STATOR_DISK_RESERVE", value_name = "SIZE", help_heading = "Data")]
+    pub disk_reserve: Option<Size>,
     /// Threads that serve; one is enough where several nodes share few cores [default: as many as cores, at least 2]
     #[arg(long, env = "STATOR_THREADS", value_name = "COUNT", help_heading = "Data", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: Option<u16>,

@@ -73,7 +73,9 @@ pub fn nodes(nodes: &[Node]) {
 }
 
 fn state(node: &Node) -> &'static str {
-    if node.alive {
+    if node.alive && node.leaving {
+        "leaving"
+    } else if node.alive {
         "up"
     } else if u128::from(node.heard_ms_ago) > SILENCE_MAX.as_millis() {
         "DOWN"

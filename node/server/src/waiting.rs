@@ -10,6 +10,7 @@ use crate::{
 use futures::future::join_all;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use stator_audit::Audit;
 use stator_cluster::{NoMajority, Node};
 use stator_gateway::{Gateway, GatewayParts, Port, Ready, Settings, Tls};
 use stator_item::NodeId;
@@ -57,7 +58,7 @@ impl Waiting {
     }
 
     /// Answers until it is dropped.
-    pub async fn answer(self, node: Arc<Node>) -> Result<Infallible, ServerError> {
+    pub async fn answer(self, node: Arc<Node>, audit: Arc<Audit>) -> Result<Infallible, ServerError> {
         sleep(SILENT_FOR).await;
         let Waiting { ports, settings, data, contacts } = self;
         let (told, silent) = watch::channel(silent_among(&contacts, &node).await);
@@ -85,7 +86,7 @@ impl Waiting {
         for (listener, port) in ports {
             tokio::spawn(gateway.clone().serve(listener, port, started.clone()));
         }
-        Socket::refuse(admin::socket_path(&data)?, &*node.environment().random, started, move || {
+        Socket::refuse(admin::socket_path(&data)?, (node.clone(), audit), started, move || {
             let silent = silent.borrow();
             silent.iter().fold(reason(&silent), |text, (node, address)| format!("{text}; node {node} was at {address}"))
         })?;

@@ -1,7 +1,7 @@
 //! Which groups have no majority among the nodes that this one hears.
 
 use crate::node::Node;
-use stator_catalog::Role;
+use stator_catalog::{Role, cluster::name_nodes};
 use stator_item::NodeId;
 use std::{collections::BTreeSet, fmt};
 
@@ -32,11 +32,10 @@ impl NoMajority {
 
 impl fmt::Display for NoMajority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nodes: Vec<String> = self.silent.iter().map(NodeId::to_string).collect();
-        match nodes.as_slice() {
-            [] => write!(f, "no majority"),
-            [one] => write!(f, "no majority: node {one} does not answer"),
-            [others @ .., last] => write!(f, "no majority: nodes {} and {last} do not answer", others.join(", ")),
+        match self.silent.len() {
+            0 => write!(f, "no majority"),
+            1 => write!(f, "no majority: {} does not answer", name_nodes(&self.silent)),
+            _ => write!(f, "no majority: {} do not answer", name_nodes(&self.silent)),
         }
     }
 }

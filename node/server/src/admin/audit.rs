@@ -1,19 +1,20 @@
 //! Every call over the socket is recorded, by its name. Of its request only what is listed here is told, and no text of an error, as
 //! either may hold a secret.
 
-use super::{Administration, join_secrets, remote::read};
+use super::{join_secrets, remote::read};
 use crate::audit::Recorded;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use prost::Message;
 use serde_json::{Value, json};
-use stator_audit::{Event, Identity, shortened};
+use stator_audit::{Audit, Event, Identity, shortened};
 use stator_catalog::Catalog;
+use stator_cluster::Node;
 use stator_gateway::ADMIN_REQUEST_BYTES_MAX;
-use stator_proto::admin::{self as calls, admin_server::AdminServer};
-use std::{sync::Arc, time::Duration};
+use stator_proto::admin as calls;
+use std::{convert::Infallible, sync::Arc, time::Duration};
 use tonic::{Code, Status, body::Body};
-use tower::ServiceExt;
+use tower::{Service, ServiceExt};
 
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -23,7 +24,8 @@ pub(super) struct Made(pub Value);
 
 /// Answers a call if its token was `checked` with success.
 pub(super) async fn answer(
-    administration: Arc<Administration>,
+    (node, audit): (Arc<Node>, Arc<Audit>),
+    server: impl Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     checked: Result<(), Status>,
     call: Request<Body>,
 ) -> Result<Response<Body>, Status> {
@@ -31,18 +33,15 @@ pub(super) async fn answer(
     let name = head.uri.path().rsplit('/').next().unwrap_or_default();
     if let Err(refusal) = checked {
         let (identity, error_code) = (Identity::Stranger(None), Some(format!("{:?}", refusal.code())));
-        administration.audit.record(Event { identity, error_code, ..Event::own(name, Value::Null) });
+        audit.record(Event { identity, error_code, ..Event::own(name, Value::Null) });
         return Err(refusal);
     }
     let body = tokio::time::timeout(REQUEST_WAIT_MAX, Limited::new(body, ADMIN_REQUEST_BYTES_MAX).collect()).await;
     let body = body.map_err(|_| Status::deadline_exceeded("the request did not come in time"))?;
     let body = body.map_err(Status::from_error)?.to_bytes();
-    let event = Event {
-        identity: Identity::Operator,
-        ..Event::own(name, parameters(&administration.node.catalog(), name, &body))
-    };
-    let mut recorded = Recorded::begin(&administration.audit, event);
-    let Ok(mut reply) = AdminServer::from_arc(administration).oneshot(Request::from_parts(head, Full::new(body))).await;
+    let event = Event { identity: Identity::Operator, ..Event::own(name, parameters(&node.catalog(), name, &body)) };
+    let mut recorded = Recorded::begin(&audit, event);
+    let Ok(mut reply) = server.oneshot(Request::from_parts(head, Body::new(Full::new(body)))).await;
     recorded.event.response = reply.extensions_mut().remove().map_or(Value::Null, |Made(made)| made);
     let code = Status::from_header_map(reply.headers()).map(|status| status.code());
     recorded.end(code.filter(|code| *code != Code::Ok).map(|code| format!("{code:?}")));
@@ -61,6 +60,7 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
         "DisableKey" => of(body, |call: calls::DisableKeyRequest| key(call.access_key_id)),
         "DeleteKey" => of(body, |call: calls::DeleteKeyRequest| key(call.access_key_id)),
         "RemoveNode" => of(body, |call: calls::RemoveNodeRequest| json!({ "node": call.id })),
+        "Recover" => of(body, |call: calls::RecoverRequest| json!({ "lost": call.lost })),
         "JoinSecret" => {
             of(body, |call: calls::JoinSecretRequest| json!({ "lifetimeMs": call.lifetime_ms, "uses": call.nodes_max }))
         }

@@ -1,10 +1,16 @@
 //! The Unix socket: served by the node, mode 0600 in a directory of mode 0700, to callers with the token.
 
-use super::{Administration, Token, audit};
+use super::{Administration, Token, audit, recovery::Rescue};
 use crate::error::ServerError;
 use futures::{FutureExt, TryFutureExt, future, stream};
 use http::{Request, Response};
-use stator_environment::{BoxFuture, Random};
+use stator_audit::Audit;
+use stator_cluster::Node;
+use stator_environment::BoxFuture;
+use stator_proto::admin::{
+    admin_server::AdminServer,
+    rescue_server::{self, RescueServer},
+};
 use std::{
     fs::{self, Permissions},
     io,
@@ -35,6 +41,10 @@ pub fn socket_path(data: &Path) -> Result<PathBuf, ServerError> {
     Ok(path)
 }
 
+fn is_rescue(call: &Request<Body>) -> bool {
+    call.uri().path().split('/').nth(1) == Some(rescue_server::SERVICE_NAME)
+}
+
 /// Served until it is closed.
 pub struct Socket {
     path: PathBuf,
@@ -46,21 +56,30 @@ impl Socket {
     pub fn serve(path: PathBuf, administration: Arc<Administration>) -> Result<Socket, ServerError> {
         let token = Token::make(&path, &*administration.environment.random)?;
         let stopping = administration.stopping.clone();
-        Socket::listen(path, stopping, move |call| {
-            Box::pin(audit::answer(administration.clone(), token.check(call.headers()), call))
+        let (node, audit) = (administration.node.clone(), administration.audit.clone());
+        let (admin, rescue) = (AdminServer::from_arc(administration), RescueServer::new(Rescue(node.clone())));
+        Socket::listen(path, stopping, move |call| match token.check(call.headers()) {
+            checked if is_rescue(&call) => {
+                Box::pin(audit::answer((node.clone(), audit.clone()), rescue.clone(), checked, call))
+            }
+            checked => Box::pin(audit::answer((node.clone(), audit.clone()), admin.clone(), checked, call)),
         })
     }
 
-    /// Answers every call with the reason why the node does not serve, until it has `started`.
+    /// Answers every call but a recovery with the reason why the node does not serve, until it has `started`.
     pub fn refuse(
         path: PathBuf,
-        random: &dyn Random,
+        (node, audit): (Arc<Node>, Arc<Audit>),
         started: CancellationToken,
         reason: impl Fn() -> String + Clone + Send + 'static,
     ) -> Result<(), ServerError> {
-        let token = Token::make(&path, random)?;
-        let refusal = move |call: Request<Body>| token.check(call.headers()).and(Err(Status::unavailable(reason())));
-        Socket::listen(path, started, move |call| Box::pin(future::ready(refusal(call)))).map(drop)
+        let token = Token::make(&path, &*node.environment().random)?;
+        let rescue = RescueServer::new(Rescue(node.clone()));
+        let socket = Socket::listen(path, started, move |call| match token.check(call.headers()) {
+            Ok(()) if !is_rescue(&call) => Box::pin(future::ready(Err(Status::unavailable(reason())))),
+            checked => Box::pin(audit::answer((node.clone(), audit.clone()), rescue.clone(), checked, call)),
+        });
+        socket.map(drop)
     }
 
     /// The directory's lock is held: a socket that lies there is left over from a process that is gone, or from the start.

@@ -4,8 +4,10 @@ use super::Administration;
 use crate::{health, show};
 use futures::future::join_all;
 use stator_accelerator::Figures;
-use stator_catalog::{Accelerated, Authorities, Catalog, PartitionDescription, Role, TableDescription};
-use stator_cluster::{ReplicaReport, Report};
+use stator_catalog::{
+    Accelerated, Authorities, Catalog, PartitionDescription, Role, TableDescription, decommission::is_leaving,
+};
+use stator_cluster::{Impairments, ReplicaReport, Report};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_proto::admin::{
     AnsweredFromMemory, Node, Partition, Replica, StatusReply, StatusRequest, Storage, Table, replica,
@@ -57,7 +59,7 @@ impl Administration {
                 .partition(PartitionId::CATALOG)
                 .map_or_else(Vec::new, |group| seen.replicas(group)),
             uptime_seconds: self.environment.clock.elapsed().saturating_sub(self.started).as_secs(),
-            nodes: catalog.joined_nodes().map(|node| seen.node(&catalog, node)).collect(),
+            nodes: catalog.joined_nodes().map(|node| seen.node(&catalog, node, &self.node.impairments)).collect(),
             tables: catalog.tables().map(|description| seen.table(&catalog, description, &partitions)).collect(),
             warnings: self.warnings(&catalog),
             failing_functions: health::failing_functions(&catalog),
@@ -116,7 +118,7 @@ impl Seen {
         self.replicas.get(&partition).into_iter().flatten()
     }
 
-    fn node(&self, catalog: &Catalog, node: &stator_catalog::NodeDescription) -> Node {
+    fn node(&self, catalog: &Catalog, node: &stator_catalog::NodeDescription, impairments: &Impairments) -> Node {
         let report = self.reports.get(&node.id);
         let replicas = report.map(|report| report.replicas.as_slice()).unwrap_or_default();
         Node {
@@ -131,7 +133,8 @@ impl Seen {
             leaders: replicas.iter().filter(|replica| replica.leads).count() as u64,
             start_counter: node.info.start_counter,
             accelerator: !Accelerated(catalog).stores(node.id),
-            impairments: Vec::new(),
+            impairments: impairments.of(node.id).into_iter().map(|impairment| impairment.name().to_owned()).collect(),
+            leaving: is_leaving(catalog, node.id),
         }
     }
 

@@ -36,6 +36,10 @@ fn client(channel: Channel) -> AdminClient<Channel> {
 
 /// Connects to the node of that data directory.
 pub async fn connect(target: &Target) -> Result<AdminClient<Channel>, ServerError> {
+    socket_channel(target, ANSWER_MAX).await.map(client)
+}
+
+pub async fn socket_channel(target: &Target, answer_max: Duration) -> Result<Channel, ServerError> {
     let data = data_directory(target.data.clone())?;
     let path = socket_path(&data)?;
     // Tried by itself first, for its error says more than the channel's.
@@ -58,7 +62,7 @@ pub async fn connect(target: &Target) -> Result<AdminClient<Channel>, ServerErro
         async move { UnixStream::connect(path).await.map(TokioIo::new) }
     });
     // The name is required and never looked up.
-    let endpoint = Endpoint::from_static("http://admin.stator").timeout(ANSWER_MAX);
+    let endpoint = Endpoint::from_static("http://admin.stator").timeout(answer_max);
     let channel = endpoint
         .connect_with_connector(connector)
         .await
@@ -67,7 +71,7 @@ pub async fn connect(target: &Target) -> Result<AdminClient<Channel>, ServerErro
     // Never UNAVAILABLE, which is a node's own word.
     let silent =
         |error| Status::unknown(format!("the node does not answer: {}", Status::from_error(Box::new(error)).message()));
-    Ok(client(channel.map_err(silent).boxed()))
+    Ok(channel.map_err(silent).boxed())
 }
 
 /// Where clients find the node, and its region.

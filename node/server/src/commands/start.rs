@@ -64,6 +64,7 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
         memory,
         storage: stator_storage::Settings {
             memory_bytes: memory.0,
+            reserve_bytes: settings.disk_reserve.map(|size| size.0),
             durability: settings.durability.into(),
             ..Default::default()
         },

@@ -1,6 +1,7 @@
-//! What `stator keys` and `stator nodes` take.
+//! What `stator keys`, `stator nodes` and `stator recover` take.
 
-use clap::Subcommand;
+use super::Target;
+use clap::{Args, Subcommand};
 
 #[derive(Subcommand, Debug)]
 pub enum KeysCommand {
@@ -22,9 +23,21 @@ pub enum KeysCommand {
 pub enum NodesCommand {
     /// Lists the nodes
     List,
-    /// Takes a dead or damaged node out for good; others take over its replicas
+    /// Takes a node out for good, a living one when others have its replicas; refused if a majority needs it
     Remove {
         /// As `stator nodes list` shows it
         id: u64,
+        /// Return as soon as the node has begun to leave
+        #[arg(long)]
+        no_wait: bool,
     },
+}
+
+#[derive(Args, Debug)]
+pub struct RecoverSettings {
+    #[command(flatten)]
+    pub target: Target,
+    /// Do it: these nodes, all that do not answer, are lost for good. What only they had is lost with them
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    pub lost: Vec<u64>,
 }

@@ -65,6 +65,10 @@ impl Verdict {
                 false => warnings.push(silent(node, has_majority, command)),
             }
         }
+        let leaving = status.nodes.iter().filter(|node| node.leaving).map(|node| node.id);
+        warnings.extend(
+            leaving.map(|id| format!("node {id} is leaving: let it run, it ends when its replicas are elsewhere")),
+        );
         warnings.extend(groups.warnings(command));
         warnings.extend(status.failing_functions.iter().map(|function| failing(function, command)));
         warnings.extend(lags(status));
@@ -112,9 +116,6 @@ struct Groups {
 impl Groups {
     fn of(status: &StatusReply) -> Groups {
         let alive: BTreeSet<u64> = status.nodes.iter().filter(|node| node.alive).map(|node| node.id).collect();
-        // A disk that hangs acknowledges nothing.
-        let is_stalled = |node: &&Node| node.impairments.iter().any(|impairment| impairment == "disk_stalled");
-        let voting = &alive - &status.nodes.iter().filter(is_stalled).map(|node| node.id).collect();
         let changing = status.tables.iter().filter(|table| matches!(&*table.status, "CREATING" | "DELETING"));
         let changing: BTreeSet<u64> = changing.map(|table| table.id).collect();
         let served = status.partitions.iter().filter(|one| !one.table.is_empty() && !changing.contains(&one.table_id));
@@ -124,7 +125,7 @@ impl Groups {
         let catalog = ("the catalog".to_owned(), status.catalog_leader, &status.catalog_replicas);
         for (name, leader, replicas) in tables.chain([catalog]) {
             let voters = || replicas.iter().filter(|replica| replica.role() != Role::Learner);
-            let is_voting = |replica: &&Replica| voting.contains(&replica.node);
+            let is_voting = |replica: &&Replica| alive.contains(&replica.node);
             let members = voters().filter(|replica| status.nodes.iter().any(|node| node.id == replica.node));
             if 2 * voters().filter(is_voting).count() <= voters().count() {
                 let silent = voters().filter(|replica| !alive.contains(&replica.node));
@@ -269,7 +270,7 @@ mod tests {
             kill(status, &[5]);
             status.nodes[3].impairments.push("disk_stalled".into());
         });
-        says(&stalled, "UNAVAILABLE: no majority: node 5 does not answer", "the disk of node 4 hangs");
+        says(&stalled, "DEGRADED: the disk of node 4 hangs", "node 5 (n5:1) does not answer");
     }
 
     #[test]
