@@ -98,14 +98,17 @@ impl Plan {
         let surveys = surveys(node, &catalog).await?;
         let catalog = newest_catalog(&surveys)?;
         let alive: BTreeSet<NodeId> = surveys.keys().copied().collect();
-        let silent = catalog.joined_nodes().map(|other| other.id).filter(|other| !alive.contains(other));
         let is_stuck = |partition: &PartitionDescription| {
             !configurations(&catalog, partition).all(|members| has_majority(&catalog, members, &alive))
         };
-        let stuck = catalog.partitions().filter(|partition| is_stuck(partition));
+        let stuck = || catalog.partitions().filter(|partition| is_stuck(partition));
+        // Members, too, as a group may still wait for a node that was removed.
+        let members =
+            stuck().flat_map(|partition| configurations(&catalog, partition).flatten()).map(|member| member.node);
+        let silent = catalog.joined_nodes().map(|other| other.id).chain(members).filter(|other| !alive.contains(other));
         let change = Recover {
             lost: silent.filter(|other| Accelerated(&catalog).stores(*other)).collect(),
-            groups: stuck.map(|partition| (partition.id, survivor(&catalog, partition, &surveys))).collect(),
+            groups: stuck().map(|partition| (partition.id, survivor(&catalog, partition, &surveys))).collect(),
             known_revision: surveys.values().map(|survey| survey.known_revision).max().unwrap_or(0),
         };
         match change.groups.get(&PartitionId::CATALOG) {
