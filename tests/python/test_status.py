@@ -48,10 +48,10 @@ def deny(client, arn, key, action):
     client.put_resource_policy(ResourceArn=arn, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
 
 
-def create_function(cluster, name, **more):
+def create_function(cluster, name, code=CARELESS, **more):
     lambda_client(cluster).create_function(
         FunctionName=name, Runtime=f"python3.{sys.version_info.minor}", Handler="app.handle", Role=ROLE,
-        Code={"ZipFile": zipped(app=CARELESS)}, Timeout=20, **more)
+        Code={"ZipFile": zipped(app=code)}, Timeout=20, **more)
 
 
 def probe(node, path):
@@ -100,7 +100,7 @@ def streamed(alone, table_name):
 def test_a_cluster_loses_its_majority_and_finds_it_again(three):
     first, second, third = three.nodes
     client, item = three.client(attempts_max=1), {"TableName": "orders", "Item": {"pk": {"S": "a"}}}
-    create_table(client, "orders")
+    create_table(client, "orders", StreamSpecification=STREAM)
     assert "EPOCH" not in says(first, 0, "WELL: all 3 nodes")
     assert "EPOCH" in remote(first, "status", "--partitions").stdout
     assert "partitions" not in first.ask("status")
@@ -118,6 +118,7 @@ def test_a_cluster_loses_its_majority_and_finds_it_again(three):
     assert "\nstator_node_ready 0" in first.metrics()
     with ThreadPoolExecutor(9) as pool:
         calls = [pool.submit(client.put_item, **item) for _ in range(8)] + [pool.submit(create_table, client, "other")]
+        assert missing in remote(first, "tail", "orders", "--from", "beginning").stderr
     assert {call.exception().response["Error"]["Message"] for call in calls} == {missing}
     assert first.log.read_text().count("request failed") < len(calls)
 
@@ -215,3 +216,19 @@ def test_who_watches_sees_a_node_come_over_https(tmp_path):
     finally:
         watch.kill()
         node.kill()
+
+
+def test_a_stop_blames_no_function_that_it_interrupts(tmp_path):
+    cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
+    try:
+        (node,), client = cluster.nodes, cluster.client()
+        create_table(client, "orders", StreamSpecification=STREAM)
+        create_function(cluster, "slow", "import time\ndef handle(*_):\n    print('at work', flush=True)\n    time.sleep(19)")
+        stream = client.describe_table(TableName="orders")["Table"]["LatestStreamArn"]
+        lambda_client(cluster).create_event_source_mapping(FunctionName="slow", EventSourceArn=stream, StartingPosition="TRIM_HORIZON")
+        client.put_item(TableName="orders", Item={"pk": {"S": "a"}})
+        wait_until(lambda: "at work" in stator("logs", "slow", "--data", node.data).stdout, what="the call")
+        node.stop()
+        assert not re.search("WARN|ERROR", node.log.read_text().split("stopping")[-1])
+    finally:
+        cluster.kill()

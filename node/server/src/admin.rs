@@ -74,11 +74,9 @@ pub struct Administration {
 
 impl Administration {
     async fn change(&self, change: Change) -> Result<(), Status> {
-        self.node.change(change, self.node.deadline(CHANGE_MAX)).await.map(|_| ()).map_err(|error| {
-            match (&error, NoMajority::seen_by(&self.node)) {
-                (ChangeError::DeadlinePassed, Some(missing)) => Status::unavailable(missing.to_string()),
-                _ => refused(&error),
-            }
+        self.node.change(change, self.node.deadline(CHANGE_MAX)).await.map(|_| ()).map_err(|error| match error {
+            ChangeError::DeadlinePassed => unavailable(&self.node, error.to_string()),
+            error => refused(&error),
         })
     }
 }
@@ -267,4 +265,9 @@ fn refused(error: &ChangeError) -> Status {
         ChangeError::Refused(reason) => Status::failed_precondition(reason.to_string()),
         ChangeError::DeadlinePassed => Status::unavailable(error.to_string()),
     }
+}
+
+/// For what was not answered in time: names the nodes that are missing, if some are.
+fn unavailable(node: &Node, otherwise: String) -> Status {
+    Status::unavailable(NoMajority::seen_by(node).map_or(otherwise, |missing| missing.to_string()))
 }

@@ -388,8 +388,12 @@ async fn call(triggers: &Triggers, function: &str, event: bytes::Bytes, hops: u8
         Ok(Invoked::Failed { .. }) => Answer::Failed,
         Err(InvokeError::Throttled) => Answer::Throttled,
         Err(InvokeError::Looped) => Answer::Looped,
+        // Neither the log nor the mapping's result shall blame the function: the session ends meanwhile, and the next leader calls.
+        Err(InvokeError::Stopping) => {
+            triggers.node.environment().sleep(CALL_MAX).await;
+            Answer::NotCalled
+        }
         Err(error @ (InvokeError::NoSuchFunction | InvokeError::Unavailable(_) | InvokeError::DeadlinePassed)) => {
-            // This does not flood the log, as the waits between calls grow.
             tracing::warn!(function, %error, "a trigger's function could not be called");
             Answer::NotCalled
         }
@@ -398,7 +402,7 @@ async fn call(triggers: &Triggers, function: &str, event: bytes::Bytes, hops: u8
 
 /// Calls a function once one of the node's calls is free. Gives up after [`CALL_MAX`], even if the invoker does not.
 async fn invoke(triggers: &Triggers, function: &str, event: bytes::Bytes, hops: u8) -> Result<Invoked, InvokeError> {
-    let closed = |_| InvokeError::Unavailable("the node stops".to_owned());
+    let closed = |_| InvokeError::Stopping;
     let _permit = triggers.calls.acquire().await.map_err(closed)?;
     let environment = triggers.node.environment();
     let called = triggers.invoker.invoke(function, event, hops, Deadline(environment.clock.elapsed() + CALL_MAX));

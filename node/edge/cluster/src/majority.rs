@@ -1,7 +1,7 @@
 //! Which groups have no majority among the nodes that this one hears.
 
 use crate::node::Node;
-use stator_catalog::Role;
+use stator_catalog::{PartitionDescription, Role};
 use stator_item::NodeId;
 use std::{collections::BTreeSet, fmt};
 
@@ -16,9 +16,14 @@ pub struct NoMajority {
 impl NoMajority {
     /// `None`: more than half of the voters of each group are alive. Looks at every partition.
     pub fn seen_by(node: &Node) -> Option<NoMajority> {
+        NoMajority::of(node, |_| true)
+    }
+
+    /// The same of some groups.
+    pub fn of(node: &Node, is_meant: impl Fn(&PartitionDescription) -> bool) -> Option<NoMajority> {
         let (catalog, alive) = (node.catalog(), node.alive());
         let mut found = NoMajority::default();
-        for group in catalog.partitions() {
+        for group in catalog.partitions().filter(|group| is_meant(group)) {
             let voters = group.members.iter().filter(|member| member.role == Role::Voter).map(|member| member.node);
             let silent = voters.clone().filter(|node| !alive.contains(node));
             if 2 * silent.clone().count() >= voters.count() {

@@ -39,4 +39,6 @@ pub enum InvokeError {
     Unavailable(String),
     #[error("the function has not answered in time")]
     DeadlinePassed,
+    #[error("the node stops")]
+    Stopping,
 }

@@ -30,7 +30,10 @@ impl Administration {
             Err(LogsError::ResourceNotFound(_)) => {
                 Err(Status::not_found(format!("there is no function {function}, and no log of one")))
             }
-            Err(error) => Err(Status::invalid_argument(Wire::from(error).message)),
+            Err(error) => Err(match Wire::from(error) {
+                Wire { status: 500.., message, .. } => super::unavailable(&self.node, message),
+                Wire { message, .. } => Status::invalid_argument(message),
+            }),
         }
     }
 }

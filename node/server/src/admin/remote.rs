@@ -60,7 +60,14 @@ async fn tail(admin: &Administration, request: TailRequest, rights: Rights<'_>) 
         rights.check_stream(action, table, place.stream)?;
     }
     check_reading(rights, &table.name, None)?;
-    following.some_replies().await.map_err(refusal)
+    let replies = following.some_replies().await.map_err(refusal)?;
+    // A call is over before a reader gives up, so a table that does not answer would pass for a quiet one.
+    match NoMajority::of(&admin.node, |group| group.table == table.id) {
+        Some(missing) if replies.iter().all(|reply| reply.records.is_empty()) => {
+            Err(ApiError::Unavailable(missing.to_string()))
+        }
+        _ => Ok(replies),
+    }
 }
 
 /// Policies cannot name these calls, so who is denied one way to read items is denied them, too.

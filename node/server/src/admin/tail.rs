@@ -20,6 +20,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+/// Less than the command waits, so that it is told why.
+const BEGIN_MAX: Duration = Duration::from_secs(15);
 /// Where no record comes, the node says so often that it is there.
 const QUIET_MAX: Duration = Duration::from_secs(5);
 /// How long a call at the clients' port waits for its first records, which a node's stop waits for; and then for more.
@@ -40,7 +42,9 @@ impl Administration {
             Some(Place::Start(_)) | None => TailFrom::Latest,
         };
         let records_max = if request.records_max == 0 { u64::MAX } else { request.records_max };
-        let tail = Tail::begin(&self.tails, &request.table, from, records_max).await;
+        let tail =
+            self.environment.timeout(BEGIN_MAX, Tail::begin(&self.tails, &request.table, from, records_max)).await;
+        let tail = tail.ok_or_else(|| super::unavailable(&self.node, "a partition does not answer".to_owned()))?;
         let tail = tail.map_err(|error| refused(&error))?;
         let catalog = self.node.catalog();
         let identity = catalog.identity().ok_or_else(|| Status::unavailable("the cluster is not made yet"))?;
