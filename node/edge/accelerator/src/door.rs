@@ -226,7 +226,7 @@ impl Accelerator {
         for item in written {
             let row_key = key::row_key(table, IndexNumber::ITEMS, item);
             // A read that began before the write keeps the former item yet.
-            self.loads.ended(&(Promise::Dax, row_key.clone(), Vec::new())).await;
+            self.loads.ended(&LoadKey::of_item(Promise::Dax, &row_key)).await;
             self.cache.remove(&row_key);
         }
     }
@@ -272,11 +272,10 @@ impl Read {
 
     /// Reads with equal keys have equal answers, but for what is projected.
     fn load_key(&self, key: &[u8]) -> LoadKey {
-        let page = match &self.command {
-            Command::Get(_) => Vec::new(),
-            page => codec::encode_command(page),
-        };
-        (self.promise, key.to_vec(), page)
+        match &self.command {
+            Command::Get(_) => LoadKey::of_item(self.promise, key),
+            page => LoadKey::of_page(self.promise, key, page),
+        }
     }
 
     fn is_scan(&self) -> bool {
@@ -325,13 +324,15 @@ impl AcceleratedDoor {
         (acceleration.promise, self.audience == Audience::Dax || acceleration.is_for_http)
     }
 
-    /// Forgets these items when their write is answered.
-    fn and_forget<'a>(
+    /// Passes a command on by `submit`. Where no leader tells of writes, its items are forgotten when it is answered.
+    fn pass_on<'a>(
         &'a self,
-        table: TableId,
-        written: Vec<Key>,
-        outcome: BoxFuture<'a, Result<Reply, Refusal>>,
+        (table, promise): (TableId, Promise),
+        command: Command,
+        submit: impl FnOnce(Command) -> BoxFuture<'a, Result<Reply, Refusal>>,
     ) -> BoxFuture<'a, Result<Reply, Refusal>> {
+        let written = if promise == Promise::Dax { written(&command) } else { Vec::new() };
+        let outcome = submit(command);
         if written.is_empty() {
             return outcome;
         }
@@ -366,9 +367,8 @@ impl Door for AcceleratedDoor {
         if is_read && is_answered_here && (consistency == Consistency::Eventual || promise == Promise::Strong) {
             return Box::pin(accelerator.read(Read { table, token, command, promise }, deadline));
         }
-        let written = if promise == Promise::Dax { written(&command) } else { Vec::new() };
-        let outcome = accelerator.door.submit(table, token, command, consistency, deadline);
-        self.and_forget(table, written, outcome)
+        let submit = |command| accelerator.door.submit(table, token, command, consistency, deadline);
+        self.pass_on((table, promise), command, submit)
     }
 
     fn submit_born(
@@ -379,9 +379,8 @@ impl Door for AcceleratedDoor {
         birth: Timestamp,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        let written = if self.promise(table).0 == Promise::Dax { written(&command) } else { Vec::new() };
-        let outcome = self.accelerator.door.submit_born(table, token, command, birth, deadline);
-        self.and_forget(table, written, outcome)
+        let submit = |command| self.accelerator.door.submit_born(table, token, command, birth, deadline);
+        self.pass_on((table, self.promise(table).0), command, submit)
     }
 
     fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {

@@ -7,13 +7,30 @@ use futures::{
 use parking_lot::Mutex;
 use stator_catalog::Promise;
 use stator_environment::BoxFuture;
-use stator_partition::{Refusal, Reply};
+use stator_partition::{Command, Refusal, Reply, codec};
 use std::{collections::BTreeMap, sync::Arc};
 
 type Load = BoxFuture<'static, Result<Reply, Refusal>>;
 
-/// What was promised, the key under which the answer is kept, and the encoded command if there may be several.
-pub(crate) type LoadKey = (Promise, Vec<u8>, Vec<u8>);
+/// What reads that are answered together have in common.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct LoadKey {
+    promise: Promise,
+    /// Under which the answer is kept.
+    key: Vec<u8>,
+    /// Encoded, if several commands keep their answers there.
+    command: Vec<u8>,
+}
+
+impl LoadKey {
+    pub fn of_item(promise: Promise, row_key: &[u8]) -> LoadKey {
+        LoadKey { promise, key: row_key.to_vec(), command: Vec::new() }
+    }
+
+    pub fn of_page(promise: Promise, key: &[u8], page: &Command) -> LoadKey {
+        LoadKey { promise, key: key.to_vec(), command: codec::encode_command(page) }
+    }
+}
 
 /// Reads that are under way.
 #[derive(Default)]

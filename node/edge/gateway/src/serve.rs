@@ -79,6 +79,11 @@ impl Gateway {
         };
         self.accept_until(shutdown.cancelled(), &listener, accepted).await;
         drop(listener);
+        self.wait_for_connections(&tracker).await;
+    }
+
+    /// Waits for the last connections of a listener, which were told to close.
+    pub(crate) async fn wait_for_connections(&self, tracker: &TaskTracker) {
         tracker.close();
         // Every connection closes itself after `shutdown_time_max`, which takes a moment.
         let time_max = self.settings.shutdown_time_max + Duration::from_secs(1);

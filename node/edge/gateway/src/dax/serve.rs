@@ -39,10 +39,7 @@ impl Gateway {
         }
         drop(listener);
         closing.cancel();
-        let time_max = self.settings.shutdown_time_max + Duration::from_secs(1);
-        if self.environment.timeout(time_max, tracker.wait()).await.is_none() {
-            tracing::warn!(connections = tracker.len(), "connections of the accelerator are left open at the shutdown");
-        }
+        self.wait_for_connections(&tracker).await;
     }
 
     async fn serve_dax_connection(

@@ -55,7 +55,15 @@ impl DaxItem for GetItem {
     }
 }
 
-impl DaxItem for PutItem {
+/// A write of one item. All of them are answered alike.
+trait DaxWrite: OneItem {
+    fn checked(request: &ItemRequest, references: &References) -> Result<Self, ApiError>;
+
+    /// What was asked of the reply; and the item, or just its key, which names the collection that was written.
+    fn written(&self) -> (&WriteMembers, &Item);
+}
+
+impl DaxWrite for PutItem {
     fn checked(request: &ItemRequest, references: &References) -> Result<PutItem, ApiError> {
         let ItemRequest { table, key, values, options } = request;
         let values = values.as_ref().ok_or_else(ApiError::internal)?;
@@ -64,18 +72,12 @@ impl DaxItem for PutItem {
         PutItem::of_dax(settings.members(), item, options.condition.clone()).map_err(ApiError::of_write)
     }
 
-    fn reply(
-        &self,
-        _request: &ItemRequest,
-        table: &TableDescription,
-        answer: &stator_partition::Reply,
-        reply: &mut Reply<'_>,
-    ) -> Result<(), ApiError> {
-        written(&self.write, &self.item, table, answer, reply)
+    fn written(&self) -> (&WriteMembers, &Item) {
+        (&self.write, &self.item)
     }
 }
 
-impl DaxItem for UpdateItem {
+impl DaxWrite for UpdateItem {
     fn checked(request: &ItemRequest, references: &References) -> Result<UpdateItem, ApiError> {
         let ItemRequest { table, key, options, .. } = request;
         let plans = (options.update.clone(), options.condition.clone());
@@ -83,18 +85,12 @@ impl DaxItem for UpdateItem {
         UpdateItem::of_dax(settings.members(), references.key(table, key)?, plans).map_err(ApiError::of_write)
     }
 
-    fn reply(
-        &self,
-        _request: &ItemRequest,
-        table: &TableDescription,
-        answer: &stator_partition::Reply,
-        reply: &mut Reply<'_>,
-    ) -> Result<(), ApiError> {
-        written(&self.write, &self.key, table, answer, reply)
+    fn written(&self) -> (&WriteMembers, &Item) {
+        (&self.write, &self.key)
     }
 }
 
-impl DaxItem for DeleteItem {
+impl DaxWrite for DeleteItem {
     fn checked(request: &ItemRequest, references: &References) -> Result<DeleteItem, ApiError> {
         let ItemRequest { table, key, options, .. } = request;
         let key = references.key(table, key)?;
@@ -102,6 +98,16 @@ impl DaxItem for DeleteItem {
         DeleteItem::of_dax(settings.members(), key, options.condition.clone()).map_err(ApiError::of_write)
     }
 
+    fn written(&self) -> (&WriteMembers, &Item) {
+        (&self.write, &self.key)
+    }
+}
+
+impl<W: DaxWrite> DaxItem for W {
+    fn checked(request: &ItemRequest, references: &References) -> Result<W, ApiError> {
+        <W as DaxWrite>::checked(request, references)
+    }
+
     fn reply(
         &self,
         _request: &ItemRequest,
@@ -109,35 +115,25 @@ impl DaxItem for DeleteItem {
         answer: &stator_partition::Reply,
         reply: &mut Reply<'_>,
     ) -> Result<(), ApiError> {
-        written(&self.write, &self.key, table, answer, reply)
-    }
-}
-
-/// The reply to a write. `item`, or just its key, names the collection that was written.
-fn written(
-    write: &WriteMembers,
-    item: &Item,
-    table: &TableDescription,
-    answer: &stator_partition::Reply,
-    reply: &mut Reply<'_>,
-) -> Result<(), ApiError> {
-    let stator_partition::Reply::Written(written) = answer else { return Err(unexpected_reply()) };
-    let mut fields = reply.begin_fields();
-    if let Some(attributes) = &written.attributes {
-        reply.field(&mut fields, field::ATTRIBUTES);
-        if write.returns_updated() {
-            reply.updated(attributes)?;
-        } else {
-            reply.item(attributes, &table.key)?;
+        let (write, item) = self.written();
+        let stator_partition::Reply::Written(written) = answer else { return Err(unexpected_reply()) };
+        let mut fields = reply.begin_fields();
+        if let Some(attributes) = &written.attributes {
+            reply.field(&mut fields, field::ATTRIBUTES);
+            if write.returns_updated() {
+                reply.updated(attributes)?;
+            } else {
+                reply.item(attributes, &table.key)?;
+            }
         }
+        if let Some((detail, consumed)) = write.consumed(written) {
+            reply.field(&mut fields, field::CONSUMED_CAPACITY);
+            reply.consumed(&write.table.given, &consumed, table, detail);
+        }
+        if let Some(collection_bytes) = written.collection_bytes {
+            reply.field(&mut fields, field::ITEM_COLLECTION_METRICS);
+            reply.collection(item, &table.key, collection_bytes);
+        }
+        Ok(())
     }
-    if let Some((detail, consumed)) = write.consumed(written) {
-        reply.field(&mut fields, field::CONSUMED_CAPACITY);
-        reply.consumed(&write.table.given, &consumed, table, detail);
-    }
-    if let Some(collection_bytes) = written.collection_bytes {
-        reply.field(&mut fields, field::ITEM_COLLECTION_METRICS);
-        reply.collection(item, &table.key, collection_bytes);
-    }
-    Ok(())
 }
