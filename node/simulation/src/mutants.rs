@@ -117,6 +117,9 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         | Mutant::KeepAfterGap
         | Mutant::AcknowledgeUnconfirmed
         | Mutant::FillFromFollower => swarm(&["cached"], 15, 1),
+        Mutant::LentFromAnswer => Hunt::Schedule(schedules::LATE_LOAN),
+        Mutant::ForgetLent => Hunt::Schedule(schedules::RESTARTED_LENDER),
+        Mutant::KeepMissing => Hunt::Schedule(schedules::MISSING_ITEM),
         Mutant::StoreThroughIntent => accelerated(&["transact-append"], 15, 1),
         Mutant::KeepPages => accelerated(&["set"], 15, 1),
         Mutant::ReadThroughIntent => swarm(&["bank", "transact-append"], 15, 10),

@@ -214,7 +214,7 @@ fn asked(promise: stator_workloads::Promise) -> Promise {
 }
 
 /// Has a table's reads answered from memory.
-async fn accelerate(cluster: &Cluster, table: String, promise: Promise) -> Result<(), String> {
+pub(crate) async fn accelerate(cluster: &Cluster, table: String, promise: Promise) -> Result<(), String> {
     let node = cluster.nodes().into_iter().find_map(|id| cluster.node(id)).ok_or("no node is up")?;
     let change = Change::Accelerator(AcceleratorChange::Accelerate {
         table,

@@ -4,6 +4,7 @@
 //! A schedule is played with a seed, which decides all that it leaves open: delays, elections, how long syncs take. The sound product
 //! passes each with every seed; `mutants.rs` says which mistakes each shows.
 
+mod caches;
 mod entries;
 mod leases;
 mod outages;
@@ -57,6 +58,12 @@ schedules! {
     RESTARTED_VOTER = "restarted-voter", leases::restarted_voter;
     /// A leader that was deposed without knowing it refuses a write by what it has.
     REFUSAL = "refusal", leases::refusal;
+    /// A cache hears that it may answer reads when the leader has long stopped waiting for it.
+    LATE_LOAN = "late-loan", caches::late_loan;
+    /// The only voter of a group dies and is back at once, while a cache that is cut off may still answer reads.
+    RESTARTED_LENDER = "restarted-lender", caches::restarted_lender;
+    /// An item is made of which a cache knows that it is not there.
+    MISSING_ITEM = "missing-item", caches::missing_item;
     /// Power is lost everywhere as soon as a write is acknowledged, while syncs take long.
     LOST_POWER = "lost-power", outages::lost_power;
     /// A leader dies as soon as a write is acknowledged, and its successor is asked at once to write on what was written.

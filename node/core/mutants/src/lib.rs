@@ -39,6 +39,12 @@ mutants! {
     LeaseInTransfer = "lease-in-transfer",
     /// A cache stores what it read, whatever it was told since.
     StoreOutdated = "store-outdated",
+    /// A cache counts the time that it was lent from when it heard of that.
+    LentFromAnswer = "lent-from-answer",
+    /// A leader that starts again does not wait for what it may have lent before.
+    ForgetLent = "forget-lent",
+    /// A cache keeps that an item is not there when the item is made.
+    KeepMissing = "keep-missing",
     /// A cache stores an item on which a transaction's intent stands.
     StoreThroughIntent = "store-through-intent",
     /// A cache keeps pages of a partition key when one of its items is written.

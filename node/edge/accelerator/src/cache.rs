@@ -4,6 +4,7 @@ use crate::watch::Watch;
 use bytes::Bytes;
 use moka::sync::Cache as Library;
 use stator_item::PartitionId;
+use stator_mutants::Mutant;
 use stator_partition::items::{Got, PageReply};
 use std::sync::Arc;
 
@@ -93,6 +94,10 @@ impl Cache {
     }
 
     pub fn remove(&self, key: &[u8]) {
+        let is_missing = |kept: Arc<Kept>| matches!(&kept.held, Held::Item(got) if got.item.is_none());
+        if stator_mutants::is(Mutant::KeepMissing) && self.get(key).is_some_and(is_missing) {
+            return;
+        }
         // To look is cheaper, and most written items are not kept.
         if self.0.contains_key(key) {
             self.0.invalidate(key);

@@ -2,14 +2,14 @@
 
 use crate::{
     messages::{Answer, Begun, Question, Told},
-    watches::{LENT_FOR, NEWS_WAIT_MAX},
+    watches::NEWS_WAIT_MAX,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Handler};
 use stator_item::{NodeId, PartitionId};
-use stator_replica::{Lent, Replica, Watcher};
+use stator_replica::{LENT_FOR, Lent, Replica, Watcher};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

@@ -16,7 +16,7 @@ use stator_cluster::Node;
 use stator_environment::{Network, NetworkError, Service};
 use stator_item::{NodeId, PartitionId};
 use stator_mutants::Mutant;
-use stator_replica::Holds;
+use stator_replica::{Holds, LENT_FOR};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -24,8 +24,6 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// For how long a leader lets others answer reads. Less than its own lease has left between two heartbeats.
-pub(crate) const LENT_FOR: Duration = Duration::from_millis(200);
 /// How long a question waits for news. The next one has to be answered in the time that was lent.
 pub(crate) const NEWS_WAIT_MAX: Duration = Duration::from_millis(50);
 /// How long one question may take.
@@ -167,7 +165,8 @@ impl Conversation {
                 Some(Answer(Some(told))) => {
                     self.unanswered = 0;
                     // Counted from the question, as the leader lends from a later moment on.
-                    self.take(told, asked_at + LENT_FOR, now);
+                    let lent_from = if stator_mutants::is(Mutant::LentFromAnswer) { now } else { asked_at };
+                    self.take(told, lent_from + LENT_FOR, now);
                 }
                 Some(Answer(None)) => self.begin_anew(now),
                 None => {

@@ -139,6 +139,11 @@ impl Group {
         self.lease().filter(|lease| lease.left >= time)
     }
 
+    /// How long other nodes may still answer reads for this replica, also by what it lent before a restart.
+    pub fn lent(&self) -> Duration {
+        self.0.lent()
+    }
+
     /// Confirms by a round of messages that this replica led at the time of the call, and waits until all entries committed by then are
     /// applied here. On the leader it wakes a quiescent group.
     pub async fn read_index(&self, deadline: Duration) -> Result<LogPosition, ConsensusError> {

@@ -5,7 +5,7 @@
 //! for the no-vote time, but the last message of the leader came at least twice that time ago, as each message wakes the replica.
 
 use crate::{
-    CLOCK_RATIO, ConsensusError, Failure, Leadership, LogPosition, StateMachine,
+    CLOCK_RATIO, ConsensusError, Failure, LENT_FOR, Leadership, LogPosition, StateMachine,
     check_quorum::CheckQuorum,
     encoding::PurgeMark,
     leader_search::{self, LeaderSearch},
@@ -227,6 +227,10 @@ impl Replica {
         // A replica that never saved a vote or an entry has made no promise.
         let is_fresh = summary.vote.is_none() && summary.last.is_none() && applied.is_none();
         let (running, is_sole) = self.make_core(is_fresh).await?;
+        // A sole voter leads again at once, while what it lent before the restart may still be in use.
+        if is_sole && !stator_mutants::is(stator_mutants::Mutant::ForgetLent) {
+            self.lend(LENT_FOR);
+        }
         if is_fresh || is_sole {
             running.raft.runtime_config().elect(true);
             self.run(&running);

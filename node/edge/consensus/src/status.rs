@@ -18,6 +18,9 @@ pub struct Leadership {
 /// By how much nodes' clocks may differ in speed. What one node counts for another lasts so many times as long.
 pub const CLOCK_RATIO: u32 = 2;
 
+/// For how long a leader lets other nodes answer reads. Less than its own lease has left between two heartbeats.
+pub const LENT_FOR: Duration = Duration::from_millis(200);
+
 /// The leader's right to answer strong reads by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lease {

@@ -32,4 +32,5 @@ pub use request::{Consistency, Request};
 pub use rows::{StoredState, stored_state};
 pub use settings::Settings;
 pub use shared::Feeding;
+pub use stator_consensus::LENT_FOR;
 pub use watchers::{Holds, News, Watcher};

@@ -91,6 +91,7 @@ impl Replica {
         let leads = Arc::new(AtomicBool::new(false));
         let machine = Machine { shared: shared.clone(), leads: leads.clone() };
         let group = parts.groups.open(partition, replica, Arc::new(machine)).await?;
+        shared.watchers.inherit(&parts.environment, group.lent());
         let (sender, mailbox) = mpsc::channel(parts.settings.mailbox_commands_max + ENDS_RESERVED);
         let leader = Leader::new(shared.clone(), group.clone(), leads, mailbox);
         parts.environment.tasks.spawn("leader", Box::pin(leader.run()));

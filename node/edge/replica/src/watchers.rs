@@ -13,7 +13,7 @@ use stator_partition::{Effects, EntryNumber};
 use std::{
     collections::VecDeque,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -136,6 +136,8 @@ struct Watched {
 #[derive(Default)]
 pub(crate) struct Watchers {
     is_watched: AtomicBool,
+    /// Until when caches may answer reads that watched before the replica was opened, on the elapsed clock.
+    inherited_until: OnceLock<Duration>,
     state: Mutex<State>,
 }
 
@@ -151,6 +153,13 @@ struct State {
 }
 
 impl Watchers {
+    /// Caches of which nothing is known any more may answer reads for so long. They cannot be told, so replies wait until that is over.
+    pub fn inherit(&self, environment: &Environment, lent: Duration) {
+        if !lent.is_zero() {
+            self.inherited_until.get_or_init(|| environment.clock.elapsed() + lent);
+        }
+    }
+
     /// A new evaluation begins. Caches that watched another term are told no more: what they were lent ended with its lease.
     pub fn begin(&self, term: u64, last_entry: EntryNumber) {
         let mut state = self.state.lock();
@@ -223,6 +232,10 @@ impl Watchers {
 
     /// Waits until all caches with at least these promises know what they were told so far, or what they were lent has ended.
     pub async fn settled(&self, environment: &Environment, holds: Holds) {
+        if let Some(left) = self.inherited_until.get().and_then(|until| until.checked_sub(environment.clock.elapsed()))
+        {
+            environment.sleep(left).await;
+        }
         if !self.is_watched.load(Ordering::Acquire) {
             return;
         }

@@ -51,10 +51,20 @@ pub type Begun = oneshot::Receiver<(u16, Vec<u8>)>;
 
 /// Plays on a cluster of three that is dissolved afterwards. What breaks in the nodes, or never comes about, is broken as well.
 pub fn play(seed: u64, settings: AllSettings, schedule: impl AsyncFnOnce(&mut Stage) -> Played) -> Played {
+    play_on(&HOLDERS, seed, settings, schedule)
+}
+
+/// The same on a cluster of these nodes.
+pub fn play_on(
+    nodes: &[NodeId],
+    seed: u64,
+    settings: AllSettings,
+    schedule: impl AsyncFnOnce(&mut Stage) -> Played,
+) -> Played {
     let whole = async {
         // What is lost, or late, is the schedule's business.
         let cluster = Cluster::calm(seed, settings);
-        let mut stage = Stage::build(cluster.clone()).await;
+        let mut stage = Stage::build(cluster.clone(), nodes).await;
         let mut played = schedule(&mut stage).await;
         cluster.dissolve();
         played.broken.extend(cluster.world.panics());
@@ -85,16 +95,16 @@ fn item(pk: &str, n: u32) -> Json {
 impl Stage {
     pub const TABLE: &str = "table";
 
-    async fn build(cluster: Arc<Cluster>) -> Stage {
-        for id in HOLDERS {
+    async fn build(cluster: Arc<Cluster>, nodes: &[NodeId]) -> Stage {
+        for &id in nodes {
             assert_eq!(cluster.add(1.0).await, Ok(id));
         }
         let table = create_table(&cluster, HOLDERS[0], Stage::TABLE).await.expect("a table");
         let node = cluster.node(HOLDERS[0]).expect("it has just started");
         let is_replicated = |catalog: &Catalog| {
-            catalog.plans().len() == 0 && catalog.partitions().all(|partition| partition.members.len() == 3)
+            catalog.plans().len() == 0 && catalog.partitions().all(|partition| partition.members.len() == nodes.len())
         };
-        assert!(node.catalog_becomes(is_replicated, node.deadline(AMPLE)).await, "the table never had three replicas");
+        assert!(node.catalog_becomes(is_replicated, node.deadline(AMPLE)).await, "the table never had its replicas");
         Stage { cluster, table, last: 0 }
     }
 
