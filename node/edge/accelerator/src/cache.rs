@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 /// What one entry takes beside its key and what it holds.
 const ENTRY_BYTES: usize = 320;
+/// Where the allocator's sizes are closer than this, a second piece saves nothing.
+const STEP_BYTES_MIN: usize = 64;
 /// Pages under one key. Beyond it the entry begins anew.
 const PAGES_MAX: usize = 64;
 
@@ -22,9 +24,32 @@ pub(crate) struct Kept {
 }
 
 pub(crate) enum Held {
-    /// The whole item, or that there is none.
-    Item(Got),
+    Item(HeldItem),
     Pages(Pages),
+}
+
+/// A whole item; without bytes: there is none. In two pieces, as the allocator has four sizes between two powers of two, and would give an
+/// item of 1,060 bytes 1,280.
+pub(crate) struct HeldItem {
+    /// Of one of the allocator's sizes.
+    head: Box<[u8]>,
+    tail: Box<[u8]>,
+    read_bytes: u64,
+}
+
+impl HeldItem {
+    fn of(got: &Got) -> HeldItem {
+        let item = got.item.as_deref().unwrap_or_default();
+        let step = item.len().next_power_of_two() / 8;
+        let beyond = if step < STEP_BYTES_MIN { 0 } else { item.len() % step };
+        let (head, tail) = item.split_at(item.len() - beyond);
+        HeldItem { head: head.into(), tail: tail.into(), read_bytes: got.read_bytes }
+    }
+
+    pub fn got(&self) -> Got {
+        let item = (!self.head.is_empty()).then(|| [&*self.head, &*self.tail].concat().into());
+        Got { item, read_bytes: self.read_bytes }
+    }
 }
 
 /// Each with the encoded command that asked for it. A list, as most keys have one page, and a map makes room for eleven.
@@ -49,7 +74,7 @@ impl Pages {
 impl Held {
     fn bytes(&self) -> usize {
         match self {
-            Held::Item(got) => got.item.as_ref().map_or(0, Bytes::len),
+            Held::Item(item) => item.head.len() + item.tail.len(),
             Held::Pages(pages) => pages.0.iter().map(|(command, page)| command.len() + bytes_of(page)).sum(),
         }
     }
@@ -74,9 +99,8 @@ impl Cache {
         self.0.get(key)
     }
 
-    pub fn put_item(&self, key: &[u8], watch: &Arc<Watch>, got: Got) {
-        let got = Got { item: got.item.map(|item| Bytes::copy_from_slice(&item)), ..got };
-        self.0.insert(key.into(), Arc::new(Kept { watch: watch.clone(), held: Held::Item(got) }));
+    pub fn put_item(&self, key: &[u8], watch: &Arc<Watch>, got: &Got) {
+        self.0.insert(key.into(), Arc::new(Kept { watch: watch.clone(), held: Held::Item(HeldItem::of(got)) }));
     }
 
     /// Adds a page to those under the key. Called by one at a time for each partition.
@@ -94,7 +118,7 @@ impl Cache {
     }
 
     pub fn remove(&self, key: &[u8]) {
-        let is_missing = |kept: Arc<Kept>| matches!(&kept.held, Held::Item(got) if got.item.is_none());
+        let is_missing = |kept: Arc<Kept>| matches!(&kept.held, Held::Item(item) if item.head.is_empty());
         if stator_mutants::is(Mutant::KeepMissing) && self.get(key).is_some_and(is_missing) {
             return;
         }
@@ -121,19 +145,27 @@ mod tests {
     use std::time::Duration;
 
     fn item(length: usize) -> Got {
-        Got { item: Some(vec![0; length].into()), read_bytes: 1 }
+        Got { item: Some((0..length).map(|at| at as u8).collect()), read_bytes: 1 }
+    }
+
+    #[test]
+    fn items_of_all_sizes_come_back_whole() {
+        for got in (1..3_000).map(item).chain([Got { item: None, read_bytes: 0 }]) {
+            assert_eq!(HeldItem::of(&got).got(), got);
+        }
+        assert_eq!(HeldItem::of(&item(1_060)).head.len(), 1_024);
     }
 
     #[test]
     fn memory_is_bounded_by_bytes() {
         let (cache, watch) = (Cache::new(100_000), Arc::new(Watch::new(None, Duration::ZERO)));
         for number in 0..1_000_u64 {
-            cache.put_item(&number.to_be_bytes(), &watch, item(1_000));
+            cache.put_item(&number.to_be_bytes(), &watch, &item(1_000));
         }
         cache.0.run_pending_tasks();
         let (entries, bytes) = cache.size();
         assert!(entries > 10 && bytes <= 100_000, "{entries} entries with {bytes} bytes");
-        cache.put_item(b"large", &watch, item(200_000));
+        cache.put_item(b"large", &watch, &item(200_000));
         cache.0.run_pending_tasks();
         assert!(cache.get(b"large").is_none() && cache.size().1 <= 100_000);
     }

@@ -57,6 +57,8 @@ pub struct Figures {
     /// About.
     pub entries: u64,
     pub bytes: u64,
+    /// The longest time since a leader vouched for what is kept of its partition.
+    pub age_ms: u64,
 }
 
 /// The memory of one node.
@@ -98,7 +100,7 @@ impl Accelerator {
 
     pub fn figures(&self) -> Figures {
         let ((hits, misses), (entries, bytes)) = (self.metrics.reads(), self.cache.size());
-        Figures { hits, misses, entries, bytes }
+        Figures { hits, misses, entries, bytes, age_ms: self.watches.age().as_millis() as u64 }
     }
 
     /// Keeps the gauges up to date. Runs for as long as the node does.
@@ -107,6 +109,7 @@ impl Accelerator {
             let (entries, bytes) = self.cache.size();
             self.metrics.entries.set(entries as i64);
             self.metrics.bytes.set(bytes as i64);
+            self.metrics.age.set(self.watches.age().as_secs_f64());
             self.metrics.watched.set(self.watches.count() as i64);
             self.node.environment().sleep(Duration::from_secs(5)).await;
         }
@@ -153,7 +156,7 @@ impl Accelerator {
             return None;
         }
         match (&kept.held, &read.command) {
-            (Held::Item(got), Command::Get(get)) => Some(Reply::Got(got.project(get.projection.as_ref()).ok()?)),
+            (Held::Item(item), Command::Get(_)) => read.answer(Reply::Got(item.got())).ok(),
             (Held::Pages(pages), _) => pages.get(&codec::encode_command(&read.command)).cloned().map(Reply::Page),
             _ => None,
         }
@@ -206,11 +209,9 @@ impl Accelerator {
     fn keep(&self, read: &Read, key: &[u8], watch: &Arc<Watch>, read_at: EntryNumber, reply: &Reply) -> bool {
         let now = self.node.environment().clock.elapsed();
         match reply {
-            Reply::Got(got) => {
-                watch.keep(Covers::Item(key), read_at, now, || self.cache.put_item(key, watch, got.clone()))
-            }
+            Reply::Got(got) => watch.keep(Covers::Item(key), read_at, now, || self.cache.put_item(key, watch, got)),
             Reply::Intended(met) if stator_mutants::is(Mutant::StoreThroughIntent) => {
-                watch.keep(Covers::Item(key), read_at, now, || self.cache.put_item(key, watch, met.old.clone()))
+                watch.keep(Covers::Item(key), read_at, now, || self.cache.put_item(key, watch, &met.old))
             }
             Reply::Page(page) => {
                 let covers = if read.is_scan() { Covers::Partition } else { Covers::Token(key) };
@@ -303,7 +304,7 @@ impl Read {
     /// The answer as this command wants it.
     fn answer(&self, whole: Reply) -> Result<Reply, Refusal> {
         match (&self.command, whole) {
-            (Command::Get(get), Reply::Got(got)) => {
+            (Command::Get(get), Reply::Got(got)) if get.projection.is_some() => {
                 let projected = got.project(get.projection.as_ref());
                 projected.map(Reply::Got).map_err(|error| Refusal::Unavailable(error.to_string()))
             }

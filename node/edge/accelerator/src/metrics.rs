@@ -5,6 +5,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use stator_environment::Register;
+use std::sync::atomic::AtomicU64;
 
 /// What is read.
 pub(crate) const KINDS: [&str; 3] = ["item", "query", "scan"];
@@ -18,6 +19,7 @@ pub(crate) struct Metrics {
     pub not_kept: Counter,
     pub news: Counter,
     pub watched: Gauge,
+    pub age: Gauge<f64, AtomicU64>,
     pub entries: Gauge,
     pub bytes: Gauge,
 }
@@ -37,6 +39,7 @@ impl Metrics {
                 .metric("loads_not_kept", "Reads whose answer was not kept, as it may have been outdated by a write"),
             news: registry.metric("news", "Writes of watched partitions that this node was told of"),
             watched: registry.metric("watched_partitions", "Partitions whose leaders tell this node of writes"),
+            age: registry.metric("age_seconds", "Longest time since the leader of a watched partition vouched for it"),
             entries: registry.metric("entries", "Items and pages in memory, about"),
             bytes: registry.metric("bytes", "Bytes of items and pages in memory, about"),
         }

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use stator_item::key::TOKEN_PREFIX_BYTES;
 use stator_mutants::Mutant;
 use stator_partition::EntryNumber;
-use stator_replica::Holds;
+use stator_replica::{Holds, LENT_FOR};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::atomic::{AtomicU64, Ordering},
@@ -118,6 +118,12 @@ impl Watch {
         is_lent
     }
 
+    /// How long ago the time began that was lent last; `None`: none was, or the watch has ended.
+    pub fn age(&self, now: Duration) -> Option<Duration> {
+        let lent_until = Duration::from_micros(self.lent_until_us.load(Ordering::Acquire));
+        lent_until.checked_sub(LENT_FOR).map(|from| now.saturating_sub(from))
+    }
+
     pub fn unused_for(&self, now: Duration) -> Duration {
         Duration::from_secs(now.as_secs().saturating_sub(self.used_s.load(Ordering::Relaxed)))
     }
@@ -206,7 +212,9 @@ mod tests {
     fn nothing_is_used_without_a_lease() {
         let watch = watched(0);
         assert!(watch.is_lent(NOW) && !watch.is_lent(NOW + Duration::from_millis(300)));
+        assert_eq!(watch.age(NOW + Duration::from_millis(300)), Some(LENT_FOR));
         watch.end();
+        assert_eq!(watch.age(NOW), None);
         assert!(!watch.is_lent(NOW) && !keeps(&watch, Covers::Item(KEY), 9));
         watch.lend(NOW + Duration::from_secs(1));
         assert!(!keeps(&watch, Covers::Item(KEY), 9), "its leader tells nothing");

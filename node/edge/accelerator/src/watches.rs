@@ -122,6 +122,12 @@ impl Watches {
         self.watched.lock().values().filter(|watched| watched.stage == Stage::Told).count()
     }
 
+    /// Of the watch that was lent time longest ago.
+    pub fn age(&self) -> Duration {
+        let now = self.node.environment().clock.elapsed();
+        self.watched.lock().values().filter_map(|watched| watched.watch.age(now)).max().unwrap_or_default()
+    }
+
     /// Removes all that a write of this item makes outdated.
     fn forget(&self, row_key: &[u8], partition: PartitionId) {
         self.cache.remove(row_key);

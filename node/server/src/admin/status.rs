@@ -29,8 +29,8 @@ struct Seen {
     replicas: BTreeMap<PartitionId, Vec<(NodeId, ReplicaReport)>>,
 }
 
-fn from_memory(Figures { hits, misses, entries, bytes }: Figures) -> AnsweredFromMemory {
-    AnsweredFromMemory { hits, misses, entries, bytes }
+fn from_memory(Figures { hits, misses, entries, bytes, age_ms }: Figures) -> AnsweredFromMemory {
+    AnsweredFromMemory { hits, misses, entries, bytes, age_ms }
 }
 
 impl Administration {

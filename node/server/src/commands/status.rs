@@ -50,10 +50,11 @@ fn print(status: &StatusReply) {
     let reads = from_memory.hits + from_memory.misses;
     if let Some(percent) = (from_memory.hits * 100).checked_div(reads) {
         show::line(&format!(
-            "accelerator: {percent} % of {} reads from memory; {} entries with {}",
+            "accelerator: {percent} % of {} reads from memory; {} entries with {}, vouched for {} ms ago",
             show::count(reads),
             show::count(from_memory.entries),
-            Size(from_memory.bytes)
+            Size(from_memory.bytes),
+            from_memory.age_ms
         ));
     }
     for warning in &status.warnings {
@@ -154,7 +155,7 @@ fn as_json(status: &StatusReply) -> Value {
         },
         "accelerator": {
             "hits": from_memory.hits, "misses": from_memory.misses, "entries": from_memory.entries,
-            "bytes": from_memory.bytes,
+            "bytes": from_memory.bytes, "age_ms": from_memory.age_ms,
         },
     })
 }
