@@ -276,8 +276,8 @@ fn shown(name: &str, cluster: &DaxCluster, status: &str, view: &View<'_>) -> Val
         "SSEDescription": { "Status": if cluster.sse { "ENABLED" } else { "DISABLED" } },
         "ClusterEndpointEncryptionType": if view.is_secure { "TLS" } else { "NONE" },
     });
-    if let Some((_, address)) = view.serving.first() {
-        shown["ClusterDiscoveryEndpoint"] = endpoint(*address, view);
+    if let Some(first) = view.serving.first() {
+        shown["ClusterDiscoveryEndpoint"] = endpoint(*first, view);
     }
     if let Some(arn) = &cluster.topic_arn {
         shown["NotificationConfiguration"] = json!({ "TopicArn": arn, "TopicStatus": "active" });
@@ -296,7 +296,7 @@ fn node(id: String, (node, address): (NodeId, SocketAddr), view: &View<'_>) -> V
     let known = view.catalog.node(node);
     json!({
         "NodeId": id,
-        "Endpoint": endpoint(address, view),
+        "Endpoint": endpoint((node, address), view),
         "NodeCreateTime": known.map_or(0, |node| node.joined_ms / 1_000),
         "AvailabilityZone": known.map_or("", |node| &node.info.zone),
         "NodeStatus": "available",
@@ -304,7 +304,14 @@ fn node(id: String, (node, address): (NodeId, SocketAddr), view: &View<'_>) -> V
     })
 }
 
-fn endpoint(address: SocketAddr, view: &View<'_>) -> Value {
-    let scheme = if view.is_secure { "daxs" } else { "dax" };
-    json!({ "Address": address.ip().to_string(), "Port": address.port(), "URL": format!("{scheme}://{address}") })
+fn endpoint((node, address): (NodeId, SocketAddr), view: &View<'_>) -> Value {
+    let (scheme, port) = (if view.is_secure { "daxs" } else { "dax" }, address.port());
+    // Clients compare certificates with the host that they were given. The node's is the one of HTTPS, and so for its name there.
+    let advertised = view.catalog.node(node).map(|node| node.info.client_address.as_str());
+    let named = advertised.filter(|advertised| view.is_secure && advertised.parse::<SocketAddr>().is_err());
+    let (host, authority) = match named.and_then(|named| named.rsplit_once(':')) {
+        Some((name, _)) => (name.to_owned(), format!("{name}:{port}")),
+        None => (address.ip().to_string(), address.to_string()),
+    };
+    json!({ "Address": host, "Port": port, "URL": format!("{scheme}://{authority}") })
 }

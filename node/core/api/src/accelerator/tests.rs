@@ -266,3 +266,15 @@ fn every_operation_has_the_name_of_its_input() {
     assert!(Operation::from_target("AmazonDAXV3.GetItem").is_none());
     assert!(Operation::from_target("DynamoDB_20120810.CreateCluster").is_none());
 }
+
+#[test]
+fn with_tls_clients_are_given_the_name_that_the_certificate_is_for() {
+    let mut world = World::of(1);
+    let client_address = "db.example:8000".to_owned();
+    let node = NodeInfo { directory: 1, start_counter: 2, format: 2, client_address, ..NodeInfo::default() };
+    world.catalog.step(Change::UpdateNode { id: NodeId(1), node }, &Stamp { now_ms: 7_000 }).expect("it starts again");
+    for (is_secure, url) in [(false, "dax://10.0.0.1:8111"), (true, "daxs://db.example:8111")] {
+        world.is_secure = is_secure;
+        assert_eq!(world.told("DescribeClusters", json!({}))["Clusters"][0]["ClusterDiscoveryEndpoint"]["URL"], url);
+    }
+}
