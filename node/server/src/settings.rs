@@ -169,7 +169,7 @@ pub struct DevSettings {
     #[arg(long, env = "STATOR_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Keep the data in a temporary directory and remove it at the end
-    #[arg(long, env = "STATOR_EPHEMERAL", conflicts_with = "data")]
+    #[arg(long, env = "STATOR_EPHEMERAL")]
     pub ephemeral: bool,
     /// Where clients reach the node; loopback only
     #[arg(long, env = "STATOR_LISTEN", default_value = "127.0.0.1:8000", value_name = "HOST:PORT", value_parser = address)]
@@ -401,7 +401,13 @@ pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli, Server
         command = file::with_file(command, &subcommand, &path).map_err(ServerError::Usage)?;
     }
     let matches = command.try_get_matches_from(arguments)?;
-    Ok(Cli::from_arg_matches(&matches)?)
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    if let (Command::Dev(dev), Some((_, matches))) = (&mut cli.command, matches.subcommand())
+        && dev.ephemeral
+    {
+        dev.ephemeral = file::beats(matches, "ephemeral", "data").map_err(ServerError::Usage)?;
+    }
+    Ok(cli)
 }
 
 /// The subcommand and its `--config`, if it has one. Whatever else may be wrong is told when all is read.

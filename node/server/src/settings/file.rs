@@ -3,7 +3,7 @@
 //! So flags, environment and file have one definition, and flag beats environment beats file. A key that is no flag of the
 //! command stops the start: a misspelt setting must not be ignored.
 
-use clap::{Command, error::ErrorKind};
+use clap::{ArgMatches, Command, error::ErrorKind};
 use std::{fs, path::Path};
 
 /// Gives the options of `subcommand` the defaults that stand in the file.
@@ -18,6 +18,15 @@ pub fn with_file(command: Command, subcommand: &str, path: &Path) -> Result<Comm
         command = with_default(command, subcommand, key, value).map_err(wrong)?;
     }
     Ok(command)
+}
+
+/// Whether a setting that is given counts rather than another one, which excludes it. An error if both are given in the same way.
+pub fn beats(matches: &ArgMatches, given: &str, other: &str) -> Result<bool, String> {
+    let (source, other_source) = (matches.value_source(given), matches.value_source(other));
+    if source == other_source {
+        return Err(format!("--{given} and --{other} exclude each other: leave one of them out"));
+    }
+    Ok(source > other_source)
 }
 
 fn plain(value: &toml::Value) -> Option<String> {

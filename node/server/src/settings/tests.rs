@@ -101,6 +101,15 @@ fn a_file_can_switch_something_on() {
 }
 
 #[test]
+fn of_a_data_directory_and_none_the_flag_counts() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for (text, flag, is_ephemeral) in [("ephemeral = true", "--data d", false), ("data = 'd'", "--ephemeral", true)] {
+        let cli = parse(&format!("stator dev {flag} --config {}", file(directory.path(), text))).expect("right");
+        assert!(matches!(cli.command, Command::Dev(settings) if settings.ephemeral == is_ephemeral), "{flag}");
+    }
+}
+
+#[test]
 fn what_is_wrong_in_a_file_is_named() {
     let directory = tempfile::tempdir().expect("a directory");
     let check = |text: &str, words: &[&str]| {
