@@ -1,6 +1,7 @@
 """Reads over HTTP that are answered from memory: as new as was promised, on every node, also on one that stores nothing."""
 
 import subprocess
+import time
 
 import cluster as clusters
 import pytest
@@ -37,8 +38,8 @@ def put(client, table, number, value):
     client.put_item(TableName=table, Item={"h": {"S": "a"}, "r": {"N": str(number)}, "v": {"N": str(value)}})
 
 
-def get(client, table, number):
-    item = client.get_item(TableName=table, Key={"h": {"S": "a"}, "r": {"N": str(number)}}).get("Item")
+def get(client, table, number, **more):
+    item = client.get_item(TableName=table, Key={"h": {"S": "a"}, "r": {"N": str(number)}}, **more).get("Item")
     return item and int(item["v"]["N"])
 
 
@@ -127,3 +128,60 @@ def test_what_was_kept_under_a_looser_promise_is_not_used(beside, table):
             warm(beside, table, clients)
     put(clients[0], table, 1, 4)
     assert [get(client, table, 1) for client in clients] == [4] * 3
+
+
+def test_a_consistent_read_asks_the_partition_where_memory_may_be_old(beside, table):
+    clients = [beside.client(node=node) for node in range(3)]
+    put(clients[0], table, 1, 1)
+    assert accelerate(beside, table, "--promise", "dax").returncode == 0
+    listed = {"name": table, "promise": "dax", "for_http": True}
+    wait_until(lambda: all(listed in node.ask("tables", "list") for node in beside.nodes), what="the promise")
+    warm(beside, table, clients)
+    put(clients[0], table, 1, 2)
+    assert [get(client, table, 1) for client in clients] == [2, 1, 1]
+    assert [get(client, table, 1, ConsistentRead=True) for client in clients] == [2] * 3
+
+
+def test_a_table_that_is_made_again_has_none_of_the_old_items(beside, table):
+    client = beside.client()
+    put(client, table, 1, 1)
+    warm(beside, table, [client])
+    client.delete_table(TableName=table)
+    wait_until(lambda: table not in client.list_tables()["TableNames"], what="the end of the table")
+    create_table(client, table)
+    assert accelerate(beside, table).returncode == 0
+    assert get(client, table, 1) is None
+
+
+def test_an_item_that_expires_leaves_memory(beside, table):
+    clients = [beside.client(node=node) for node in range(3)]
+    put(clients[0], table, 1, int(time.time()) - 10)
+    warm(beside, table, clients)
+    clients[0].update_time_to_live(TableName=table, TimeToLiveSpecification={"Enabled": True, "AttributeName": "v"})
+    wait_until(lambda: [get(client, table, 1) for client in clients] == [None] * 3, what="its end on all nodes")
+
+
+@pytest.mark.parametrize("memory", ["0", "500"], ids=["no item", "one item"])
+def test_answers_are_right_however_little_fits(tmp_path, memory):
+    cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--accelerator-memory", memory))
+    try:
+        client = cluster.client()
+        create_table(client, "small")
+        assert accelerate(cluster, "small").returncode == 0
+        for value in range(1, 10):
+            for number in (1, 2):
+                put(client, "small", number, value)
+            assert [get(client, "small", number) for number in (1, 1, 2, 2)] == [value] * 4
+            assert query(client, "small") == [value] * 2
+    finally:
+        cluster.kill()
+
+
+def test_a_node_that_stores_nothing_says_why_it_ends_when_it_is_removed(beside):
+    """The last test, as the node does not come back."""
+    node = beside.nodes[-1]
+    command = [binary(), "nodes", "remove", str(node.status()["node_id"]), "--data", str(beside.nodes[0].data)]
+    node.kill()
+    subprocess.run(command, check=True, capture_output=True, timeout=20)
+    assert node.start().process.wait(30) != 0
+    assert "was removed" in node.log.read_text().splitlines()[-1]

@@ -31,6 +31,9 @@ pub struct Settings {
     pub requests_max: usize,
     /// Most requests that wait for records of streams at once; further ones are answered without a wait. Default 1,024.
     pub waiters_max: usize,
+    /// Most attribute lists that clients of the accelerator may have in the cluster. Ordinary applications have some hundred; who has ids as
+    /// names of attributes has one for each item. Default 100,000.
+    pub attribute_lists_max: u64,
     /// Most bytes of request bodies in memory at once, all requests together; further ones are throttled. Default 256 MiB.
     pub bodies_bytes_max: usize,
     /// Longest wait for the head of a request, the idle time before it included. Default 75 s.
@@ -65,6 +68,7 @@ impl Default for Settings {
             strangers_bytes_max: 80 << 20,
             requests_max: 4_096,
             waiters_max: 1_024,
+            attribute_lists_max: 100_000,
             bodies_bytes_max: 256 << 20,
             head_wait_max: Duration::from_secs(75),
             stranger_wait_max: Duration::from_secs(10),

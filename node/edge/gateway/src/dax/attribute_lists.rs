@@ -18,8 +18,6 @@ use stator_partition::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Most lists of a cluster. Ordinary applications have some hundred; who has ids as names of attributes has one for each item.
-const LISTS_MAX: u64 = 100_000;
 /// Most bytes of names that a node remembers. When that is full, it begins anew.
 const REMEMBERED_BYTES_MAX: usize = 32 << 20;
 /// About what a name takes in memory beside its letters.
@@ -31,6 +29,7 @@ const NAMES: &str = "n";
 pub(crate) struct AttributeLists {
     door: Arc<dyn Door>,
     tables: Arc<dyn Tables>,
+    lists_max: u64,
     remembered: Mutex<Remembered>,
 }
 
@@ -59,8 +58,8 @@ impl ListIds for AttributeLists {
 }
 
 impl AttributeLists {
-    pub fn new(door: Arc<dyn Door>, tables: Arc<dyn Tables>) -> AttributeLists {
-        AttributeLists { door, tables, remembered: Mutex::default() }
+    pub fn new(door: Arc<dyn Door>, tables: Arc<dyn Tables>, lists_max: u64) -> AttributeLists {
+        AttributeLists { door, tables, lists_max, remembered: Mutex::default() }
     }
 
     fn remember(&self, id: u64, names: AttributeNames) {
@@ -141,10 +140,11 @@ impl AttributeLists {
         names: &AttributeNames,
         deadline: Deadline,
     ) -> Result<bool, ApiError> {
+        let lists_max = self.lists_max;
         let counts = fan_out::counts_of(&*self.door, table, deadline).await;
-        if counts.iter().map(|count| count.items).sum::<u64>() >= LISTS_MAX {
+        if counts.iter().map(|count| count.items).sum::<u64>() >= lists_max {
             return Err(ApiError::Validation(format!(
-                "The cluster has {LISTS_MAX} different sets of attribute names, and clients of the accelerator can use no more. \
+                "The cluster has {lists_max} different sets of attribute names, and clients of the accelerator can use no more. \
                  Items whose attributes have ids or dates as their names make a set each: keep these in a map, or use DynamoDB's \
                  own API"
             )));

@@ -238,16 +238,18 @@ async fn what_the_tables_policy_denies_is_denied() {
 }
 
 #[tokio::test]
-async fn what_strangers_send_too_much_of_is_refused_unread() {
+async fn what_is_too_much_is_refused_unread_before_and_after_the_signature() {
     let accelerator = Accelerator::start(Settings::default()).await;
     let put = b"\x01\x3a\x7d\x8e\x7e\x56";
     let gigabyte = [&put[..], b"\x5a\x40\x00\x00\x00"].concat();
     let levels = [&put[..], &[0x81; 10_000]].concat();
     for (case, request) in [("a gigabyte", gigabyte), ("10,000 levels", levels), ("no method", b"\x01\x07".to_vec())] {
-        let mut client = accelerator.connect().await;
-        client.send(&request).await;
-        let words = client.last_words().await;
-        assert!(words.is_empty() || words.starts_with(NOT_VALID), "{case}: {words:02x?}");
+        for signature in [Vec::new(), signed()] {
+            let mut client = accelerator.connect().await;
+            client.send(&[&signature[..], &request].concat()).await;
+            let words = client.last_words().await;
+            assert!(words.is_empty() || words.starts_with(NOT_VALID), "{case}: {words:02x?}");
+        }
     }
     let mut other = Client(TcpStream::connect(accelerator.address).await.expect("the listener accepts"));
     other.send(b"GET / HTTP/1.1\r\n\r\n").await;
@@ -285,4 +287,39 @@ async fn a_node_that_stops_answers_what_is_under_way() {
     assert_eq!(client.last_words().await, b"");
     drop(other);
     soon(accelerator.serving).await.expect("it ends");
+}
+
+#[tokio::test]
+async fn attribute_lists_have_a_limit() {
+    let accelerator = Accelerator::start(Settings { attribute_lists_max: 2, ..open() }).await;
+    let mut client = accelerator.connect().await;
+    for (name, is_taken) in [(b"a", true), (b"b", true), (b"c", false), (b"a", true)] {
+        let reply = client.ask(&[&b"\x01\x3a\x49\x59\x27\xbb\x81\x61"[..], name].concat()).await;
+        assert!(reply.starts_with(if is_taken { b"\x80" } else { NOT_VALID }), "{reply:02x?}");
+        assert!(is_taken || String::from_utf8_lossy(&reply).contains("has 2 different sets of attribute names"));
+    }
+}
+
+#[tokio::test]
+async fn a_known_client_is_left_that_ends_no_request_or_reads_no_reply() {
+    let settings = Settings { body_wait_max: Duration::from_millis(100), ..Settings::default() };
+    let accelerator = Accelerator::start(settings).await;
+    let mut half = accelerator.connect().await;
+    half.send(&[&signed()[..], &GET[..5]].concat()).await;
+    assert_eq!(half.last_words().await, b"");
+
+    let mut deaf = accelerator.connect().await;
+    deaf.send(&signed()).await;
+    // Each is refused with a long reply, so the buffers are full soon.
+    let requests = b"\x01\x1a\x27\xf9\xbd\x71\x07".repeat(1_000);
+    soon(async { while deaf.0.write_all(&requests).await.is_ok() {} }).await;
+    assert_eq!(accelerator.connect().await.ask(&[&signed()[..], GET].concat()).await, NOTHING);
+}
+
+#[tokio::test]
+async fn a_node_that_sheds_all_requests_still_tells_which_nodes_there_are() {
+    let accelerator = Accelerator::start(Settings { requests_max: 0, ..open() }).await;
+    let mut client = accelerator.connect().await;
+    assert_ne!(client.ask(GET).await, NOTHING);
+    assert!(client.ask(ENDPOINTS).await.starts_with(b"\x80\x81"));
 }
