@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+import sys
 
 import boto3
 import pytest
@@ -10,6 +11,8 @@ import pytest
 import cluster as clusters
 from cluster import REGION, binary, wait_until
 from refusals import refused
+from test_functions import ROLE, zipped
+from test_regions import Region
 
 AWAY = "eu-west-1"
 
@@ -358,3 +361,80 @@ def test_a_region_that_is_away_hears_of_it_later(linked, regions, table_name):
     wait_until(lambda: replicas(home, table_name) == {AWAY: "DELETING"}, what="a replica on its way out")
     node.start().wait_ready()
     wait_until(lambda: replicas(home, table_name) is None, 60, "a table in one region")
+
+
+def test_every_node_tells_the_conflicts_that_any_has_seen(tmp_path):
+    for name in (REGION, AWAY):
+        (tmp_path / name).mkdir()
+    home, away = Region(tmp_path / REGION, REGION, nodes=2), Region(tmp_path / AWAY, AWAY)
+    # Too large for one reply.
+    items = [{"h": {"S": name}, "v": {"S": "x" * 200_000}} for name in "abc"]
+
+    def told(node, *more):
+        lines = regions_command(node, "conflicts", "both", "--json", *more).splitlines()
+        return sorted(map(json.loads, lines), key=lambda conflict: conflict["key"]["h"]["S"])
+
+    try:
+        here, there = (clusters.start(one.cluster).client() for one in (home, away))
+        home.link(away)
+        make_table(here, "both")
+        create_replica(here, "both")
+        wait_until(lambda: replicas(here, "both") == {AWAY: "ACTIVE"}, what="an active replica")
+        home.cluster.kill()
+        for item in items:
+            there.put_item(TableName="both", Item=item)
+        away.cluster.kill()
+        clusters.start(home.cluster)
+        for item in items:
+            here.put_item(TableName="both", Item={"h": item["h"]})
+        clusters.start(away.cluster)
+        first, second = home.cluster.nodes
+        wait_until(lambda: len(told(first)) == 3, what="three conflicts")
+        assert told(first) == told(second) and told(away.node) == []
+        assert [(one["lost"]["region"], one["standing"]["region"]) for one in told(first)] == [(AWAY, REGION)] * 3
+        assert "item" not in told(first)[0]["lost"]
+        assert [one["lost"]["item"] for one in told(second, "--values")] == items
+        second.kill()
+        command = [binary(), "regions", "conflicts", "both", "--data", str(first.data)]
+        assert "node 2 does not answer" in subprocess.run(command, capture_output=True, text=True, timeout=30).stderr
+    finally:
+        home.cluster.kill()
+        away.cluster.kill()
+
+
+# Answers each number of its own parity with the next, which the function of the other region answers.
+ANSWERING = """
+import os
+import boto3
+
+database = boto3.client("dynamodb")
+
+
+def handle(event, context):
+    for record in event["Records"]:
+        number = int(record["dynamodb"]["Keys"]["h"]["S"])
+        if number % 2 == int(os.environ["PARITY"]):
+            database.put_item(TableName=context.function_name, Item={"h": {"S": str(number + 1)}})
+"""
+
+
+def test_a_loop_of_functions_over_two_regions_is_stopped(linked, regions, global_table):
+    for parity, (cluster, client) in enumerate(zip(linked, regions)):
+        functions = boto3.client("lambda", **cluster._settings(0, 3, 30, {}))
+        functions.create_function(
+            FunctionName=global_table,
+            Runtime=f"python3.{sys.version_info.minor}",
+            Handler="app.handle",
+            Role=ROLE,
+            Code={"ZipFile": zipped(app=ANSWERING)},
+            Timeout=20,
+            Environment={"Variables": {"PARITY": str(parity)}},
+        )
+        stream = client.describe_table(TableName=global_table)["Table"]["LatestStreamArn"]
+        functions.create_event_source_mapping(
+            FunctionName=global_table, EventSourceArn=stream, StartingPosition="TRIM_HORIZON"
+        )
+    home = regions[0]
+    home.put_item(TableName=global_table, Item={"h": {"S": "0"}})
+    wait_until(lambda: "a loop of functions was stopped" in linked[0].nodes[0].log.read_text(), 60, "the end of the loop")
+    assert has(home, global_table, "16") and not has(home, global_table, "17")

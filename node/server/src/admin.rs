@@ -182,7 +182,7 @@ impl admin_server::Admin for Administration {
         &self,
         request: Request<ListConflictsRequest>,
     ) -> Result<Response<ListConflictsReply>, Status> {
-        conflicts::of(self, &request.into_inner()).map(Response::new)
+        conflicts::of(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn list_tables(&self, _request: Request<ListTablesRequest>) -> Result<Response<ListTablesReply>, Status> {

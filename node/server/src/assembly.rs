@@ -228,7 +228,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
     let node = start_node(parts, &mut opened, &network).await?;
     standing.joined()?;
     node.run("renewal", renewal::take_part(node.clone(), network.clone(), standing.credentials.clone()));
-    let links = Links::start(&node, &mut opened.registry);
+    let links = Links::start(&node, network.clone(), &mut opened.registry);
     join_policy.begin(links.clone());
     let region = standing.member.region.clone();
     let root_key = root_key(&mut node_settings, &node, &endpoint_url, &region).await?;

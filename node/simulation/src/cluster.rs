@@ -385,7 +385,7 @@ async fn start(parts: NodeParts, settings: &AllSettings, world: Arc<World>) -> R
     let functions = Arc::new(Functions::new(world));
     let registry = Arc::new(Mutex::new(Registry::default()));
     let node = Node::start(parts, &mut Registry::default()).await.map_err(|error| error.to_string())?;
-    Links::start(&node, &mut Registry::default());
+    Links::start(&node, network.clone(), &mut Registry::default());
     stator_jobs::start(&node, settings, functions, &mut Registry::default());
     let settings = stator_gateway::Settings {
         authentication: Authentication::Anyone,

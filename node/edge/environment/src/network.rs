@@ -19,6 +19,8 @@ pub enum Service {
     Snapshot = 4,
     /// What the leaders of partitions tell nodes that keep items of them in memory.
     Caches = 5,
+    /// Questions for the conflicts between regions that a node has seen.
+    Conflicts = 6,
 }
 
 /// Why a message has no answer. After either, the receiver may or may not have acted.

@@ -18,7 +18,7 @@ mod service;
 mod sharing;
 
 pub use backlog::{Backlog, backlogs};
-pub use conflicts::{Conflict, Conflicts};
+pub use conflicts::{Conflict, ConflictQuery, SeenConflicts};
 pub use links::{Links, Met};
 pub use messages::{Answer, Message, SharedTable};
 pub use requests::{ClientEdge, ClientReply, ClientRequest};

@@ -4,7 +4,7 @@
 //! whichever nodes die in between; and each node knows for itself whether it reaches them.
 
 use crate::{
-    conflicts::Conflicts,
+    conflicts::{self, ConflictQuery, SeenConflicts},
     meeting,
     messages::{Answer, Message},
     metrics::Metrics,
@@ -15,7 +15,7 @@ use futures::future::join_all;
 use prometheus_client::registry::Registry;
 use stator_catalog::{Authorities, AuthorityChange, Catalog, Change, LinkedRegion, REGION_CONTACTS_MAX, RegionChange};
 use stator_cluster::{Deadline, Node};
-use stator_environment::{RegionAddress, RegionError};
+use stator_environment::{Network, RegionAddress, RegionError, Service};
 use stator_item::RegionId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
@@ -52,6 +52,7 @@ impl Met {
 /// A node's part in the links of its cluster.
 pub struct Links {
     node: Arc<Node>,
+    network: Arc<dyn Network>,
     service: RegionService,
     pub(crate) metrics: Metrics,
     /// Places of clients' requests on their way to other regions.
@@ -60,19 +61,20 @@ pub struct Links {
 
 impl Links {
     /// Answers linked regions from now on, and meets them for as long as the node runs.
-    pub fn start(node: &Arc<Node>, registry: &mut Registry) -> Arc<Links> {
+    pub fn start(node: &Arc<Node>, network: Arc<dyn Network>, registry: &mut Registry) -> Arc<Links> {
         let service = RegionService::new(node.clone(), registry);
         node.regions().serve(Arc::new(service.clone()));
+        network.serve(Service::Conflicts, service.conflicts.clone());
         let (metrics, forwarded) = (Metrics::new(registry), Semaphore::new(FORWARDED_MAX));
-        let links = Arc::new(Links { node: node.clone(), service, metrics, forwarded });
+        let links = Arc::new(Links { node: node.clone(), network, service, metrics, forwarded });
         node.run("links", links.clone().follow());
         node.run("meetings", links.clone().meet_all());
         links
     }
 
-    /// The writes that were lost to others, as far as this node has seen them.
-    pub fn conflicts(&self) -> &Conflicts {
-        self.service.conflicts()
+    /// The writes that were lost to others, as far as the nodes of this cluster remember them.
+    pub async fn conflicts(&self, query: &ConflictQuery) -> SeenConflicts {
+        conflicts::gather(&self.node, &*self.network, query).await
     }
 
     /// From now on clients' requests that came to other regions are answered, too, by `edge`.

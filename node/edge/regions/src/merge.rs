@@ -121,7 +121,9 @@ impl RegionService {
         for conflict in conflicts {
             let Some(item) = part.items.get(conflict.item as usize) else { continue };
             let (lost, standing) = (item.version, conflict.standing);
-            self.conflicts.note(&table.name, Conflict { table: table.id, key: item.key.clone(), lost, standing });
+            let conflict =
+                Conflict { table: table.id, key: item.key.clone(), lost, standing, lost_item: item.item.clone() };
+            self.conflicts.note(&table.name, conflict, self.node.environment().clock.wall_ms());
         }
         Ok(busy.into_iter().filter_map(|place| part.places.get(place as usize).copied()).collect())
     }

@@ -26,12 +26,8 @@ pub struct RegionService {
 
 impl RegionService {
     pub fn new(node: Arc<Node>, registry: &mut Registry) -> RegionService {
-        RegionService { door: node.door(), node, conflicts: Arc::new(Conflicts::new(registry)), edge: Arc::default() }
-    }
-
-    /// The writes that were lost to others, as far as this node has seen them.
-    pub fn conflicts(&self) -> &Conflicts {
-        &self.conflicts
+        let conflicts = Arc::new(Conflicts::new(node.id(), registry));
+        RegionService { door: node.door(), node, conflicts, edge: Arc::default() }
     }
 
     async fn answer(&self, from: RegionId, message: Message) -> Answer {

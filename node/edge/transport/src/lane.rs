@@ -24,7 +24,7 @@ impl Lane {
         match service {
             Service::Raft | Service::Catalog => Lane::Urgent,
             Service::Forward | Service::Caches => Lane::Forward,
-            Service::Snapshot => Lane::Bulk,
+            Service::Snapshot | Service::Conflicts => Lane::Bulk,
         }
     }
 
@@ -47,11 +47,13 @@ impl Lane {
     }
 }
 
+/// In the order of their numbers.
+pub(crate) const SERVICES: [Service; 6] =
+    [Service::Raft, Service::Forward, Service::Catalog, Service::Snapshot, Service::Caches, Service::Conflicts];
+
 /// The service with this number on the wire.
 pub(crate) fn service_numbered(number: u32) -> Option<Service> {
-    [Service::Raft, Service::Forward, Service::Catalog, Service::Snapshot, Service::Caches]
-        .into_iter()
-        .find(|service| *service as u32 == number)
+    SERVICES.into_iter().find(|service| *service as u32 == number)
 }
 
 /// Bounds of each link, and so of a node's memory.

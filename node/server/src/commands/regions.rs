@@ -42,7 +42,10 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<(), ServerEr
             let reply = connect(&target).await?.list_regions(ListRegionsRequest {}).await.map_err(told)?.into_inner();
             if json { show::line(&as_json(&reply)) } else { print(&reply) }
         }
-        RegionsCommand::Conflicts { table, follow, json } => conflicts(target, table, follow, json).await?,
+        RegionsCommand::Conflicts { table, follow, values, json } => {
+            let request = ListConflictsRequest { table, with_items: values, ..ListConflictsRequest::default() };
+            conflicts(target, request, follow, json).await?;
+        }
         RegionsCommand::Remove { name } => {
             let asked = connect(&target).await?.remove_region(RemoveRegionRequest { name: name.clone() }).await;
             let reply = asked.map_err(told)?.into_inner();
@@ -73,15 +76,25 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<(), ServerEr
 /// How often a node is asked for new conflicts.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-async fn conflicts(target: Target, table: String, follow: bool, is_json: bool) -> Result<(), ServerError> {
+async fn conflicts(
+    target: Target,
+    mut request: ListConflictsRequest,
+    follow: bool,
+    is_json: bool,
+) -> Result<(), ServerError> {
     let mut admin = connect(&target).await?;
-    let mut after = 0;
+    let mut silent = Vec::new();
     loop {
-        let request = ListConflictsRequest { table: table.clone(), after };
-        let conflicts = admin.list_conflicts(request).await.map_err(told)?.into_inner().conflicts;
-        after = conflicts.last().map_or(after, |last| last.number);
-        for conflict in &conflicts {
+        let reply = admin.list_conflicts(request.clone()).await.map_err(told)?.into_inner();
+        for conflict in &reply.conflicts {
             show::line(&conflict_line(conflict, is_json));
+        }
+        for node in reply.silent_nodes.iter().filter(|node| !silent.contains(*node)) {
+            eprintln!("WARNING: node {node} does not answer: the conflicts that it has seen are missing");
+        }
+        (request.position, silent) = (reply.position, reply.silent_nodes);
+        if reply.has_more {
+            continue;
         }
         if !follow {
             return Ok(());
@@ -93,15 +106,19 @@ async fn conflicts(target: Target, table: String, follow: bool, is_json: bool) -
 fn conflict_line(conflict: &Conflict, is_json: bool) -> String {
     let (lost, standing) = (conflict.lost.clone().unwrap_or_default(), conflict.standing.clone().unwrap_or_default());
     if is_json {
-        let key: serde_json::Value =
-            serde_json::from_str(&conflict.key).unwrap_or_else(|_| conflict.key.clone().into());
+        let parsed = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| json!(text));
         let version = |version: &WrittenVersion| json!({"region": version.region, "written_ms": version.written_ms});
-        return json!({"key": key, "lost": version(&lost), "standing": version(&standing)}).to_string();
+        let mut line = json!({"key": parsed(&conflict.key), "lost": version(&lost), "standing": version(&standing)});
+        if let Some(item) = &conflict.lost_item {
+            line["lost"]["item"] = parsed(item);
+        }
+        return line.to_string();
     }
     let later = show::duration(standing.written_ms.saturating_sub(lost.written_ms));
+    let item = conflict.lost_item.as_ref().map(|item| format!("; lost: {item}")).unwrap_or_default();
     let at = show::moment(standing.written_ms);
     format!(
-        "{at} {}: what {} wrote is lost to {}, which wrote {later} later",
+        "{at} {}: what {} wrote is lost to {}, which wrote {later} later{item}",
         conflict.key, lost.region, standing.region
     )
 }

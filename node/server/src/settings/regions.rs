@@ -33,12 +33,15 @@ pub enum RegionsCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Shows writes to a global table that were lost to later ones, the latest that this node has seen
+    /// Shows writes to a global table that were lost to later ones of this region
     Conflicts {
         table: String,
         /// Goes on showing new ones
         #[arg(long)]
         follow: bool,
+        /// Shows the items that were lost, too
+        #[arg(long)]
+        values: bool,
         /// For programs: one object a line
         #[arg(long)]
         json: bool,
