@@ -291,6 +291,39 @@ def test_a_replica_has_read_capacity_of_its_own(regions, table_name):
     wait_until(lambda: capacity() == (9, 4), what="its own capacity")
 
 
+def test_writes_are_scaled_alike_in_all_regions(linked, regions, table_name):
+    home = regions[0]
+    here, there = (cluster.auto_scaling() for cluster in linked)
+    key = [{"AttributeName": "h", "KeyType": "HASH"}]
+    shape = {"KeySchema": key, "ProvisionedThroughput": {"ReadCapacityUnits": 5, "WriteCapacityUnits": 5}}
+    index = {"IndexName": "again", "Projection": {"ProjectionType": "ALL"}} | shape
+    attributes = [{"AttributeName": "h", "AttributeType": "S"}]
+    home.create_table(TableName=table_name, AttributeDefinitions=attributes, GlobalSecondaryIndexes=[index], **shape)
+    home.get_waiter("table_exists").wait(TableName=table_name, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
+    writes, index_writes, reads = (
+        {"ServiceNamespace": "dynamodb", "ResourceId": f"table/{table_name}{path}", "ScalableDimension": f"dynamodb:{of}CapacityUnits"}
+        for path, of in (("", "table:Write"), ("/index/again", "index:Write"), ("", "table:Read"))
+    )
+
+    def maxima(client):
+        targets = client.describe_scalable_targets(ServiceNamespace="dynamodb")["ScalableTargets"]
+        return sorted(target["MaxCapacity"] for target in targets)
+
+    for target, most in ((writes, 10), (index_writes, 20), (reads, 30)):
+        here.register_scalable_target(**target, MinCapacity=5, MaxCapacity=most)
+    create_replica(home, table_name)
+    wait_until(lambda: maxima(there) == [10, 20], what="the targets for writes")
+    tracking = {"TargetValue": 60, "PredefinedMetricSpecification": {"PredefinedMetricType": "DynamoDBWriteCapacityUtilization"}}
+    there.put_scaling_policy(
+        **writes, PolicyName="sixty", PolicyType="TargetTrackingScaling", TargetTrackingScalingPolicyConfiguration=tracking
+    )
+    wait_until(lambda: here.describe_scaling_policies(**writes)["ScalingPolicies"], what="the policy")
+    there.deregister_scalable_target(**index_writes)
+    wait_until(lambda: maxima(here) == [10, 30], what="the end of a target")
+    here.delete_scaling_policy(**writes, PolicyName="sixty")
+    wait_until(lambda: not there.describe_scaling_policies(**writes)["ScalingPolicies"], what="the end of the policy")
+
+
 def test_a_replica_goes_when_the_others_have_what_was_written_in_it(linked, regions, global_table):
     (home, away), node = regions, linked[0].nodes[0]
     node.kill()

@@ -77,7 +77,7 @@ impl Catalog {
             Change::ResourcePolicy(change) => self.change_resource_policy(*change, at),
             Change::Region(change) => change.make(self, at).map_err(CatalogRefusal::from),
             Change::Authority(change) => change.make(self).map_err(CatalogRefusal::from),
-            Change::Scaling(change) => self.change_scaling(change, at),
+            Change::Scaling(change) => scaling::change(self, change, at),
             Change::CreateSystemTable { table, avoid } => self.create_system_table(table, &avoid, at),
             Change::Function(change) => {
                 let changed = self.functions.change(*change, &mut self.last_ids.function, at);

@@ -4,7 +4,8 @@
 
 use crate::{
     Billing, BillingSpec, CapacityUpdate, GlobalIndex, GlobalIndexSpec, LocalIndexSpec, OnDemandLimit,
-    OnDemandThroughput, TableClass, TableDescription, TableSpec, Throughput,
+    OnDemandThroughput, ScalableTarget, SuspendedState, TableClass, TableDescription, TableSpec, TargetTracking,
+    Throughput,
 };
 use serde::{Deserialize, Serialize};
 use stator_item::RegionId;
@@ -24,6 +25,8 @@ pub enum SettingName {
     Index(String),
     /// What the replica in that region has otherwise than the others.
     Replica(RegionId),
+    /// How the write capacity of the table is scaled, or of its index with that name.
+    WriteScaling(Option<String>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -38,6 +41,30 @@ pub enum SettingValue {
     /// `None`: it was deleted.
     Index(Option<GlobalIndexSpec>),
     Replica(ReplicaSettings),
+    /// `None`: there is no scalable target any more.
+    WriteScaling(Option<SharedTarget>),
+}
+
+/// What the regions have alike of a scalable target. Its tags and activities are each region's own.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct SharedTarget {
+    pub min: u64,
+    pub max: u64,
+    pub role_arn: Option<String>,
+    pub suspended: SuspendedState,
+    /// By name.
+    pub policies: BTreeMap<String, TargetTracking>,
+}
+
+// A policy's percentage was checked, and so is a number.
+impl Eq for SharedTarget {}
+
+impl SharedTarget {
+    fn of(target: &ScalableTarget) -> SharedTarget {
+        let policies = target.policies.iter().map(|(name, policy)| (name.clone(), policy.tracking)).collect();
+        let ScalableTarget { min, max, suspended, .. } = *target;
+        SharedTarget { min, max, role_arn: target.role_arn.clone(), suspended, policies }
+    }
 }
 
 /// Settings of one replica, until the same is changed for all: a `Create` or `Update` of `ReplicaUpdates`.
@@ -105,10 +132,19 @@ impl SharedSettings {
         }
         for name in before.into_keys().filter(|name| !after.contains_key(name)) {
             self.end_exceptions(&name, version);
+            if let Some(scaling) = name.write_scaling().and_then(|scaling| self.0.get_mut(&scaling)) {
+                *scaling = Setting { version, value: SettingValue::WriteScaling(None) };
+            }
             self.0.insert(name, Setting { version, value: SettingValue::Index(None) });
         }
         self.forget_deleted_indexes();
         version
+    }
+
+    /// Notes how the writes of the table, or of one of its indexes, are scaled now.
+    pub(crate) fn note_scaling(&mut self, index: Option<String>, target: Option<&ScalableTarget>, by: (RegionId, u64)) {
+        let value = SettingValue::WriteScaling(target.map(SharedTarget::of));
+        self.0.insert(SettingName::WriteScaling(index), Setting { version: self.next_version(by), value });
     }
 
     /// Gives the replica in a region settings of its own, beside those that it has. A new replica begins without.
@@ -167,7 +203,18 @@ impl SharedSettings {
         deleted.sort();
         for (_, name) in deleted.iter().rev().skip(DELETED_INDEXES_MAX) {
             self.0.remove(name);
+            if let Some(scaling) = name.write_scaling() {
+                self.0.remove(&scaling);
+            }
         }
+    }
+}
+
+impl SettingName {
+    /// Of an index: the setting that goes with it.
+    fn write_scaling(&self) -> Option<SettingName> {
+        let SettingName::Index(index) = self else { return None };
+        Some(SettingName::WriteScaling(Some(index.clone())))
     }
 }
 

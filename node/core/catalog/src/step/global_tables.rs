@@ -6,7 +6,7 @@ mod follow;
 
 pub(crate) use follow::next;
 
-use super::{done_if, tables::begin_deletion};
+use super::{done_if, scaling, tables::begin_deletion};
 use crate::{
     Billing, Catalog, CatalogRefusal, GlobalTable, GlobalTableChange, Outcome, RegionChange, ReplicaAction,
     ReplicaStatus, ReplicaUpdate, Stamp, StreamUpdate, StreamView, TABLES_MAX, TableDescription, TableReplica,
@@ -94,6 +94,9 @@ fn update_replicas(
     global.replicas.insert(region, replica);
     if is_first {
         global.settings.note(None, &table, (own, at.now_ms));
+        for (index, target) in scaling::write_targets(catalog, table.id) {
+            global.settings.note_scaling(index, Some(target), (own, at.now_ms));
+        }
         let versions = global.settings.0.iter().map(|(name, setting)| (name.clone(), setting.version));
         catalog.settings_taken.insert(table.id, versions.collect());
     }

@@ -4,12 +4,65 @@ use crate::{
     Billing, CapacityKind, CapacityUpdate, Catalog, CatalogRefusal, IndexStatus, IndexUpdate, Outcome,
     SCALING_POLICIES_MAX, SCALING_TAGS_MAX, ScalableDimension, ScalableTarget, ScalingActivity, ScalingCause,
     ScalingChange, ScalingPolicy, ScalingResource, Stamp, SuspendedState, TableDescription, TableStatus, TableUpdate,
-    TargetTracking, Throughput,
+    TargetTracking, Throughput, global_table::settings::SharedTarget,
 };
-use std::collections::{BTreeMap, VecDeque};
+use stator_item::TableId;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+/// Makes the change. How writes of a global table are scaled is noted for its other regions, as all of them get all writes.
+pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    let resource = match &change {
+        ScalingChange::Register { resource, .. }
+        | ScalingChange::Deregister { resource }
+        | ScalingChange::PutPolicy { resource, .. }
+        | ScalingChange::DeletePolicy { resource, .. } => Some(resource.clone()),
+        ScalingChange::ChangeTags { .. } | ScalingChange::Scale { .. } => None,
+    };
+    let outcome = catalog.change_scaling(change, at)?;
+    if let Some(resource) = resource.filter(|resource| resource.capacity_kind == CapacityKind::Write)
+        && let Some((own, dimension)) = catalog.regions().own().zip(catalog.dimension(&resource))
+        && let Some(global) = catalog.global_tables.get_mut(&dimension.table)
+    {
+        let target = catalog.scalable_targets.get(&dimension);
+        Arc::make_mut(global).settings.note_scaling(resource.index, target, (own, at.now_ms));
+    }
+    Ok(outcome)
+}
+
+/// The targets for writes of a table, and of its indexes by their names.
+pub(super) fn write_targets(
+    catalog: &Catalog,
+    table: TableId,
+) -> impl Iterator<Item = (Option<String>, &ScalableTarget)> {
+    catalog
+        .scalable_targets()
+        .filter(move |(dimension, _)| dimension.table == table && dimension.capacity_kind == CapacityKind::Write)
+        .filter_map(|(dimension, target)| Some((catalog.scaling_resource(&dimension)?.index, target)))
+}
+
+/// Makes a target as another region has it.
+pub(super) fn take(catalog: &mut Catalog, dimension: ScalableDimension, shared: Option<SharedTarget>, at: &Stamp) {
+    let Some(SharedTarget { min, max, role_arn, suspended, policies }) = shared else {
+        catalog.scalable_targets.remove(&dimension);
+        return;
+    };
+    if let Some(target) = catalog.scalable_targets.get_mut(&dimension) {
+        target.policies.retain(|name, _| policies.contains_key(name));
+    }
+    let asked =
+        Registration { min: Some(min), max: Some(max), role_arn, suspended: Some(suspended), tags: BTreeMap::new() };
+    // That region has checked the same. What is refused all the same is left out, and keeps no other setting waiting.
+    let _ = catalog.register(dimension, asked, at);
+    for (name, tracking) in policies {
+        let _ = catalog.put_policy(dimension, name, tracking, at);
+    }
+}
 
 impl Catalog {
-    pub(super) fn change_scaling(&mut self, change: ScalingChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    fn change_scaling(&mut self, change: ScalingChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         match change {
             ScalingChange::Register { resource, min, max, role_arn, suspended, tags } => {
                 let dimension = self.existing_dimension(&resource)?;

@@ -4,15 +4,16 @@
 //! say, stays until another region changes the same setting again.
 
 use crate::{
-    Billing, BillingSpec, CapacityUpdate, Catalog, CatalogRefusal, GlobalIndex, GlobalIndexSpec, IndexStatus,
-    ON_DEMAND_WARM, Outcome, Stamp, TableDescription, TableStatus, Throughput, TimeToLive,
+    Billing, BillingSpec, CapacityKind, CapacityUpdate, Catalog, CatalogRefusal, GlobalIndex, GlobalIndexSpec,
+    IndexStatus, ON_DEMAND_WARM, Outcome, ScalableDimension, Stamp, TableDescription, TableStatus, Throughput,
+    TimeToLive,
     global_table::{
         is_leaving,
-        settings::{SettingName, SettingValue, SettingVersions, billing_spec},
+        settings::{SettingName, SettingValue, SettingVersions, SharedTarget, billing_spec},
     },
     placement::ReplicaPlacer,
     step::{
-        global_indexes,
+        global_indexes, scaling,
         table_update::{max_throughput, provisioned},
         time_to_live, vector_indexes,
     },
@@ -26,6 +27,8 @@ pub(crate) struct Step {
     taken: SettingVersions,
     /// An index whose partitions are still to be made.
     new_index: Option<(TableId, Throughput)>,
+    /// Scalable targets that are to be made, changed or removed.
+    targets: Vec<(ScalableDimension, Option<SharedTarget>)>,
 }
 
 /// Has the table take its next step, if there is one.
@@ -38,6 +41,9 @@ pub(super) fn follow(
     let Ok(Some(step)) = next(catalog, id, at) else { return Outcome::Unchanged };
     let Some(before) = catalog.tables.get(&id).cloned() else { return Outcome::Unchanged };
     catalog.settings_taken.insert(id, step.taken);
+    for (dimension, target) in step.targets {
+        scaling::take(catalog, dimension, target, at);
+    }
     if step.table == *before {
         return Outcome::Done;
     }
@@ -76,7 +82,8 @@ pub(crate) fn next(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<
         return Ok(None);
     }
     let before = taken.cloned().unwrap_or_default();
-    let mut step = Step { table: TableDescription::clone(table), taken: before.clone(), new_index: None };
+    let mut step =
+        Step { table: TableDescription::clone(table), taken: before.clone(), new_index: None, targets: Vec::new() };
     let mut refusal = None;
     for (name, version, value) in news {
         let value = own.map_or_else(|| value.clone(), |(_, own)| value.clone().with(name, own));
@@ -113,9 +120,23 @@ impl Step {
             }
             (_, SettingValue::TimeToLive(wanted)) => Ok(take_time_to_live(table, wanted.as_deref(), at)),
             (SettingName::Index(name), SettingValue::Index(None)) => Ok(delete_index(table, name)),
-            (_, SettingValue::Index(None) | SettingValue::Replica(_)) => Ok(true),
+            (SettingName::WriteScaling(index), SettingValue::WriteScaling(target)) => {
+                Ok(self.take_target(index.as_deref(), target.as_ref()))
+            }
+            (_, SettingValue::Index(None) | SettingValue::Replica(_) | SettingValue::WriteScaling(_)) => Ok(true),
             (_, SettingValue::Index(Some(spec))) => self.take_index(catalog, spec),
         }
+    }
+
+    /// `false`: its index is not made here yet.
+    fn take_target(&mut self, index: Option<&str>, target: Option<&SharedTarget>) -> bool {
+        let found = index.and_then(|name| self.table.global_index(name)).filter(|index| index.is_fed());
+        if index.is_some() && found.is_none() {
+            return target.is_none();
+        }
+        let (table, index) = (self.table.id, found.map(|index| index.id));
+        self.targets.push((ScalableDimension { table, index, capacity_kind: CapacityKind::Write }, target.cloned()));
+        true
     }
 
     fn take_index(&mut self, catalog: &Catalog, spec: &GlobalIndexSpec) -> Result<bool, CatalogRefusal> {
