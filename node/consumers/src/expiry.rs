@@ -8,14 +8,11 @@
 //! of processor time (in a container, in a virtual machine) would use it up and stop until the next period. So all passes of a node share
 //! one pacer, and usually keep at most one core busy.
 
-mod agreed_time;
-
 use crate::{runner::Pacer, settings::Settings};
-use agreed_time::agreed_ms;
 use bytes::Bytes;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_cluster::Node;
-use stator_environment::{Age, InFlight, Register};
+use stator_environment::{Age, InFlight, Register, agreed_ms};
 use stator_item::PartitionId;
 use stator_partition::{
     PartitionState, Refusal,

@@ -33,11 +33,13 @@ pub struct Lines {
     ends: Mutex<BTreeMap<(RegionId, NodeId), End>>,
     /// Regions that hear nothing of each other.
     cuts: Mutex<BTreeSet<(RegionId, RegionId)>>,
+    /// A region whose messages bear a version that no other one reads yet.
+    upgraded: Mutex<Option<RegionId>>,
 }
 
 impl Lines {
     pub fn new(world: Arc<World>) -> Arc<Lines> {
-        Arc::new(Lines { world, ends: Mutex::default(), cuts: Mutex::default() })
+        Arc::new(Lines { world, ends: Mutex::default(), cuts: Mutex::default(), upgraded: Mutex::default() })
     }
 
     /// Connects a node in a new life.
@@ -55,7 +57,13 @@ impl Lines {
         self.cuts.lock().extend([(one, other), (other, one)]);
     }
 
+    /// Has a region speak as a later release might, until all is mended.
+    pub fn upgrade(&self, region: RegionId) {
+        *self.upgraded.lock() = Some(region);
+    }
+
     pub fn mend_all(&self) {
+        self.upgraded.lock().take();
         self.cuts.lock().clear();
     }
 
@@ -93,6 +101,7 @@ struct Plug {
 impl Regions for Plug {
     fn call(&self, to: RegionId, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<Bytes, RegionError>> {
         let (lines, from) = (self.lines.clone(), self.region);
+        let body = if *lines.upgraded.lock() == Some(from) { [&[u8::MAX], &body[1..]].concat().into() } else { body };
         Box::pin(async move {
             let attempt = async {
                 if !lines.carry(from, to).await {

@@ -117,6 +117,7 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         | Mutant::KeepAfterGap
         | Mutant::AcknowledgeUnconfirmed
         | Mutant::FillFromFollower => swarm(&["cached"], 15, 1),
+        Mutant::StampByOwnClock => Hunt::Schedule(schedules::REGION_AHEAD),
         Mutant::LentFromAnswer => Hunt::Schedule(schedules::LATE_LOAN),
         Mutant::ForgetLent => Hunt::Schedule(schedules::RESTARTED_LENDER),
         Mutant::KeepMissing => Hunt::Schedule(schedules::MISSING_ITEM),

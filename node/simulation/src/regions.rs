@@ -1,6 +1,8 @@
 //! A table in several regions, written in all of them while lines are cut, nodes die and clocks are wrong. Healed and quiet, every region
 //! has the same items, and what only one region writes is as that one left it.
 
+pub(crate) mod troubles;
+
 use crate::{
     cluster::{Cluster, Place},
     lines::Lines,
@@ -26,6 +28,9 @@ const OWN: u64 = 2;
 const BEFORE: usize = 30;
 /// Looks at something that has to come about, a quarter of a second apart.
 const LOOKS_MAX: usize = 800;
+
+/// By how much a clock is ahead that is very wrong.
+const HOURS_MS: i64 = 6 * 3_600_000;
 
 struct Regions {
     clusters: Vec<Arc<Cluster>>,
@@ -101,7 +106,7 @@ impl Regions {
         Some((status, serde_json::from_slice(&said).expect("replies are JSON")))
     }
 
-    /// Makes the table in the first region, with some items, then its replicas.
+    /// Makes the table in the first region, with some items.
     async fn make_table(&self) -> Result<(), String> {
         let body = json!({
             "TableName": "table", "BillingMode": "PAY_PER_REQUEST",
@@ -114,6 +119,14 @@ impl Regions {
             let item = json!({"pk": {"S": format!("before-{number}")}, "v": {"N": "0"}});
             self.until(0, (Operation::PutItem, json!({"TableName": "table", "Item": item})), is_done).await?;
         }
+        Ok(())
+    }
+
+    /// Gives it a replica in each of the other regions.
+    async fn make_replicas(&self) -> Result<(), String> {
+        // The answer to an attempt that has made it may be lost.
+        let is_done =
+            |status: u16, said: &Json| (status == 200 || said.to_string().contains("already existed")).then_some(());
         for name in &NAMES[1..] {
             let create = json!({"TableName": "table", "ReplicaUpdates": [{"Create": {"RegionName": name}}]});
             self.until(0, (Operation::UpdateTable, create), is_done).await?;
@@ -173,7 +186,7 @@ impl Regions {
         let until = tokio::time::Instant::now() + WORK;
         while tokio::time::Instant::now() < until {
             let (kind, region, other, wait) =
-                world.throw(|dice| (dice.below(4), dice.below(3) as usize, dice.below(3) as usize, dice.below(3_000)));
+                world.throw(|dice| (dice.below(5), dice.below(3) as usize, dice.below(3) as usize, dice.below(3_000)));
             let (one, two) = (&self.clusters[region], &self.clusters[other]);
             match kind {
                 0 if region != other => self.lines.cut(one.place.region_id(), two.place.region_id()),
@@ -183,6 +196,7 @@ impl Regions {
                     one.kill(node);
                     drop(one.launch(node));
                 }
+                3 if other == 0 => one.nodes().into_iter().for_each(|node| one.jump(node, HOURS_MS)),
                 _ => one.nodes().into_iter().for_each(|node| one.jump(node, (wait as i64 - 1_500) * 2)),
             }
             tokio::time::sleep(Duration::from_millis(500 + wait)).await;
@@ -191,11 +205,7 @@ impl Regions {
         self.clusters.iter().for_each(|cluster| cluster.set_clocks_right());
     }
 
-    /// Changes settings of the table in some of its regions.
-    async fn set(&self, seed: u64) -> Result<(), String> {
-        let world = World::new(seed ^ 0x5e7, false);
-        let is_done = |status: u16, _: &Json| (status == 200).then_some(());
-        let region = || world.throw(|dice| dice.below(3)) as usize;
+    async fn add_index(&self, region: usize) -> Result<(), String> {
         let index = json!({"Create": {
             "IndexName": "by-value",
             "KeySchema": [{"AttributeName": "v", "KeyType": "HASH"}],
@@ -208,7 +218,15 @@ impl Regions {
             let is_known = said["message"].as_str().is_some_and(|text| text.contains("Duplicate index name"));
             (status == 200 || is_known).then_some(())
         };
-        self.until(region(), (Operation::UpdateTable, add), is_there).await?;
+        self.until(region, (Operation::UpdateTable, add), is_there).await
+    }
+
+    /// Changes settings of the table in some of its regions.
+    async fn set(&self, seed: u64) -> Result<(), String> {
+        let world = World::new(seed ^ 0x5e7, false);
+        let is_done = |status: u16, _: &Json| (status == 200).then_some(());
+        let region = || world.throw(|dice| dice.below(3)) as usize;
+        self.add_index(region()).await?;
         for class in ["STANDARD_INFREQUENT_ACCESS", "STANDARD", "STANDARD_INFREQUENT_ACCESS"] {
             let update = json!({"TableName": "table", "TableClass": class});
             self.until(region(), (Operation::UpdateTable, update), is_done).await?;
@@ -279,9 +297,9 @@ impl Regions {
 }
 
 /// Runs a seed, and looks whether everything is as it must be.
-async fn unfold(seed: u64) -> Result<(), String> {
+async fn unfold(seed: u64, judge: impl AsyncFnOnce(&Regions) -> Result<(), String>) -> Result<(), String> {
     let regions = Regions::grow(seed).await?;
-    let judged = judge(&regions, seed).await;
+    let judged = judge(&regions).await;
     let panics = regions.clusters.iter().flat_map(|cluster| cluster.world.panics()).next();
     regions.clusters.iter().for_each(|cluster| cluster.dissolve());
     panics.map_or(judged, Err)
@@ -289,6 +307,7 @@ async fn unfold(seed: u64) -> Result<(), String> {
 
 async fn judge(regions: &Regions, seed: u64) -> Result<(), String> {
     regions.make_table().await?;
+    regions.make_replicas().await?;
     if regions.equal_items().await?.len() != BEFORE {
         return Err("a replica lacks what was there before it".to_owned());
     }
@@ -317,5 +336,9 @@ async fn judge(regions: &Regions, seed: u64) -> Result<(), String> {
 
 /// The seed's run as a schedule.
 pub fn play(seed: u64) -> Played {
-    Played { moments: 1, broken: runtime(seed).block_on(unfold(seed)).err().into_iter().collect() }
+    play_with(seed, async |regions| judge(regions, seed).await)
+}
+
+fn play_with(seed: u64, judge: impl AsyncFnOnce(&Regions) -> Result<(), String>) -> Played {
+    Played { moments: 1, broken: runtime(seed).block_on(unfold(seed, judge)).err().into_iter().collect() }
 }

@@ -88,6 +88,14 @@ schedules! {
     POWER_LOST_AT_JOINING = "power-lost-at-joining", regressions::power_lost_at_joining;
     /// Three regions have a table together while lines are cut, nodes die and clocks are wrong.
     REGIONS = "regions", crate::regions::play;
+    /// A region whose clock is hours ahead is cut off, and writes an item before another region does.
+    REGION_AHEAD = "region-ahead", crate::regions::troubles::ahead;
+    /// A region cannot take what comes: its disk is full, its release is older, its index wants another type, its capacity is used up.
+    REGION_HINDERED = "region-hindered", crate::regions::troubles::hindered;
+    /// A table gets replicas while it is written and nodes die; later it is made again while one of them still has writes for the old one.
+    REGION_COMES_AND_GOES = "region-comes-and-goes", crate::regions::troubles::comes_and_goes;
+    /// A region dies for good when only one of the others has its last write.
+    REGION_LOST = "region-lost", crate::regions::troubles::lost;
     /// A leader ends in order while all others have just started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a group that sleeps dies, and is taken out of the cluster before anybody counts it as dead.

@@ -159,6 +159,8 @@ mutants! {
     MergeByArrival = "merge-by-arrival",
     /// What comes from another region counts as written when it came.
     StampOnArrival = "stamp-on-arrival",
+    /// A region stamps its writes by its own clock, however far that is ahead of the others'.
+    StampByOwnClock = "stamp-by-own-clock",
     /// Nothing is kept of an item that was deleted from a global table.
     ForgetDeletes = "forget-deletes",
     /// What was deleted from a global table is forgotten though others may still send what they wrote before.

@@ -55,6 +55,8 @@ pub struct Base<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Now {
     pub wall_ms: u64,
+    /// The time on which the regions of a global table agree; `None`: no other region's clock is known.
+    pub regions_ms: Option<u64>,
     pub node: u32,
 }
 
@@ -72,7 +74,7 @@ pub struct Evaluated {
 
 /// Evaluates a command that [may change something](Command::is_write).
 pub fn evaluate(call: &Call<'_>, base: &Base<'_>, now: Now) -> Result<Evaluated, ReadError> {
-    let mut reading = Reading::new(base);
+    let mut reading = Reading::new(base, now.regions_ms);
     let timestamp = reading.last_timestamp().next(now.wall_ms, now.node);
     let forgets = stator_mutants::is(stator_mutants::Mutant::ForgetIds);
     let (effects, timestamp, reply) = match reading.remembered(call.birth, call.id)?.filter(|_| !forgets) {

@@ -7,6 +7,8 @@
 //! partition's own timestamps.
 //!
 //! An item's version is a timestamp whose last part is the region that wrote it. In a table of one region it is the replica instead.
+//! Its time is the partition's, unless that is ahead of what the regions agree on. So it may fall, but never below the *floor*, which
+//! rises through the log: other regions are promised that nothing older will come.
 
 mod feed;
 mod feeds;
@@ -26,7 +28,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_changelog::{ChangedBy, SequenceNumber};
 use stator_item::{Key, RegionId, Timestamp};
+use stator_mutants::{Mutant, is};
 use std::collections::BTreeSet;
+
+/// From here on a region's clock is wrong. People may well write an item in two regions within less.
+pub const CLOCKS_APART_MS_MAX: u64 = 1_000;
 
 /// Bytes of change records that are kept for a region that does not take them. Beyond these it gets what has changed by a scan.
 pub const LOG_BYTES_MAX: u64 = if cfg!(test) { 2 } else { 256 } * 1024 * 1024;
@@ -120,8 +126,18 @@ impl Reading<'_> {
     /// The version of an item that is written now, above the one that it replaces.
     pub(crate) fn version(&mut self, now: Timestamp, replaced: Timestamp) -> Timestamp {
         let node = self.region().map_or(now.node, |region| region.0);
-        let version = Timestamp { node, ..now };
+        let version = Timestamp { node, wall_ms: self.version_ms(now), ..now };
         if version > replaced { version } else { replaced.next(0, node) }
+    }
+
+    /// The time in the version of what is written now.
+    fn version_ms(&self, now: Timestamp) -> u64 {
+        let is_ahead = |agreed_ms: &u64| now.wall_ms.saturating_sub(*agreed_ms) > CLOCKS_APART_MS_MAX;
+        let Some(agreed_ms) = self.regions_ms.filter(|ms| is_ahead(ms) && !is(Mutant::StampByOwnClock)) else {
+            return now.wall_ms;
+        };
+        let floor_ms = self.state().parts.regions.floor_ms().max(self.in_flight().regions.floor_ms);
+        agreed_ms.max(floor_ms).min(now.wall_ms)
     }
 
     /// The version with which an item was deleted; the least one, if it never was or the table lies in one region.

@@ -163,6 +163,8 @@ pub(crate) struct Leader {
     pub overlay: Overlay,
     pub pack: Pack,
     pub now_ms: u64,
+    /// By how much that is ahead of the time of other regions; `None`: theirs is not known.
+    pub ahead_ms: Option<u64>,
     pub commands_count: u64,
 }
 
@@ -174,7 +176,8 @@ impl Leader {
 
     pub fn with(replica: Replica, table: TableDescription) -> Leader {
         let overlay = Overlay::new(TERM, &replica.state, replica.state.last_entry());
-        let mut leader = Leader { replica, overlay, pack: Pack::default(), now_ms: 1_000, commands_count: 0 };
+        let mut leader =
+            Leader { replica, overlay, pack: Pack::default(), now_ms: 1_000, ahead_ms: Some(0), commands_count: 0 };
         leader.write(&Command::Describe(Box::new(table))).expect("a first description is taken");
         leader
     }
@@ -194,7 +197,8 @@ impl Leader {
         let is_read_ahead = !matches!(call.command, Command::Finish(_));
         let rows: &dyn ReadRow = if is_read_ahead { &read_ahead } else { &self.replica.store };
         let base = Base { state: &self.replica.state, overlay: &self.overlay, rows };
-        let evaluated = evaluate(call, &base, Now { wall_ms: self.now_ms, node: 1 }).expect("rows can be read");
+        let now = Now { wall_ms: self.now_ms, regions_ms: self.ahead_ms.map(|ms| self.now_ms - ms), node: 1 };
+        let evaluated = evaluate(call, &base, now).expect("rows can be read");
         if let Some(effects) = &evaluated.effects {
             self.pack.add(effects.clone(), evaluated.timestamp, &mut self.overlay);
         }

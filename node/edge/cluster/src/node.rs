@@ -22,7 +22,7 @@ use stator_catalog::{CatalogRefusal, Change, ClusterIdentity, FIRST_NODE, FIRST_
 use stator_consensus::{Activity, ConsensusError, Failure, Groups};
 use stator_environment::{Environment, Network, RaftLog, Regions, Rows, Service, Task};
 use stator_item::NodeId;
-use stator_replica::Meters;
+use stator_replica::{Meters, RegionClocks};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::AtomicU64},
@@ -66,6 +66,7 @@ pub struct Node {
     pub(crate) router: Arc<Router>,
     pub(crate) heartbeats: Arc<Heartbeats>,
     pub accelerators: Arc<Accelerators>,
+    pub region_clocks: Arc<RegionClocks>,
     pub(crate) regions: Arc<dyn Regions>,
     tasks: Mutex<Vec<Task>>,
 }
@@ -94,6 +95,7 @@ impl Node {
             environment: environment.clone(),
             meters: Meters::new(parts.replica_settings.throttling, replica_metrics.clone()),
             flushes: Arc::default(),
+            region_clocks: Arc::default(),
             settings: parts.replica_settings,
             metrics: replica_metrics,
             failure: failure.clone(),
@@ -123,8 +125,8 @@ impl Node {
         let watching = Watching { client: client.clone(), groups: groups.clone(), rows, log, failure };
         watching.begin().await?;
         let heartbeats = Arc::new(Heartbeats::new((client.clone(), accelerators.clone()), groups, metrics, settings));
-        let node =
-            Arc::new(Node { client, host, router, heartbeats, accelerators, regions, tasks: Mutex::new(Vec::new()) });
+        let (region_clocks, tasks) = (host.parts.region_clocks.clone(), Mutex::default());
+        let node = Arc::new(Node { client, host, router, heartbeats, accelerators, region_clocks, regions, tasks });
         node.spawn_all(watching);
         node.begin(start, founder).await?;
         Ok(node)

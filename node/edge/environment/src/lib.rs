@@ -5,6 +5,7 @@
 //! through [`Environment::sleep`], which a node with a skewed clock stretches.
 
 pub mod age;
+pub mod agreed_time;
 pub mod clock;
 pub mod disk;
 pub mod in_flight;
@@ -15,6 +16,7 @@ pub mod regions;
 pub mod tasks;
 
 pub use age::Age;
+pub use agreed_time::agreed_ms;
 pub use clock::{Clock, SystemClock};
 pub use disk::{
     Direction, DiskError, Done, Family, KeyRange, RaftLog, Reach, ReplicaLogState, Rows, RowsView, WriteBatch,

@@ -17,6 +17,7 @@ use stator_catalog::{Authorities, AuthorityChange, Catalog, Change, LinkedRegion
 use stator_cluster::{Deadline, Node};
 use stator_environment::{Network, RegionAddress, RegionError, Service};
 use stator_item::RegionId;
+use stator_partition::regions::CLOCKS_APART_MS_MAX;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
@@ -24,8 +25,6 @@ const MEET_EVERY: Duration = Duration::from_secs(5);
 const MEET_MAX: Duration = Duration::from_secs(3);
 /// Meetings in a row that have to fail before anybody is told: a region that has just been linked may not know this one yet.
 const FAILURES_TOLD: u32 = 2;
-/// From here on a clock is wrong. People may well write an item in two regions within less.
-const CLOCKS_APART_MAX: Duration = Duration::from_secs(1);
 
 /// What one meeting showed of a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,7 +40,7 @@ impl Met {
     pub fn problem(&self) -> Option<String> {
         let apart = Duration::from_millis(self.clock_ahead_ms.unsigned_abs());
         // When its clock was read is known to half the time that the answer took.
-        (apart > CLOCKS_APART_MAX + self.took / 2).then(|| {
+        (apart > Duration::from_millis(CLOCKS_APART_MS_MAX) + self.took / 2).then(|| {
             let side = if self.clock_ahead_ms < 0 { "behind" } else { "ahead of" };
             let seconds = apart.as_secs_f64();
             format!("its clock is {seconds:.1} s {side} this node's: an older write can win over a newer one; set both clocks")
@@ -116,6 +115,7 @@ impl Links {
             other => return Err(format!("it answers {other:?}")),
         };
         let took = clock.elapsed() - begun;
+        self.node.region_clocks.note(region, now_ms, begun);
         // Its clock was read about half way.
         let here_ms = begun_ms + took.as_millis() as u64 / 2;
         self.note_authorities(region, &catalog).await;
@@ -197,6 +197,7 @@ impl Links {
             let catalog = self.node.catalog();
             let met = join_all(catalog.regions().linked().map(|region| self.meet(region.id))).await;
             seen.retain(|id, _| catalog.regions().with_id(*id).is_some());
+            self.node.region_clocks.retain(|id| catalog.regions().with_id(id).is_some());
             self.metrics.keep(&catalog);
             for (region, met) in catalog.regions().linked().zip(met) {
                 self.metrics.note(&region.name, met.as_ref().ok());

@@ -13,6 +13,7 @@ mod metering;
 mod metrics;
 mod pass;
 mod read;
+mod region_clocks;
 mod replica;
 mod request;
 mod rows;
@@ -27,6 +28,7 @@ pub use check::{Stored, StoredIndex, check_stored, check_stored_indexes, stored_
 pub use metering::{CapacityRequest, ConsumedHalves, Meters, Throttling};
 pub use metrics::Metrics;
 pub use pass::Pass;
+pub use region_clocks::RegionClocks;
 pub use replica::{Lent, Parts, Replica, remove, stored_description};
 pub use request::{Consistency, Request};
 pub use rows::{StoredState, stored_state};

@@ -9,6 +9,7 @@ use crate::{
     metrics::Metrics,
     pass::Pass,
     read,
+    region_clocks::RegionClocks,
     request::{Consistency, Request},
     rows::ViewedRows,
     settings::Settings,
@@ -52,6 +53,7 @@ pub struct Parts {
     pub settings: Settings,
     pub metrics: Arc<Metrics>,
     pub meters: Arc<Meters>,
+    pub region_clocks: Arc<RegionClocks>,
     /// Notified when a replica of this node proposes an entry, so that the others flush their batches, too: one sync serves all.
     pub flushes: Arc<Notify>,
     /// Set to the reason when the node must stop, as rows cannot be read or written any more.

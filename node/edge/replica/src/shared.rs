@@ -4,8 +4,8 @@
 //! same applied position. Only [`machine`](crate::machine) writes here.
 
 use crate::{
-    metering::Metering, metrics::Metrics, replica::Parts, request::Request, rows, rows::ViewedRows, settings::Settings,
-    snapshot::state_ranges, watchers::Watchers,
+    metering::Metering, metrics::Metrics, region_clocks::RegionClocks, replica::Parts, request::Request, rows,
+    rows::ViewedRows, settings::Settings, snapshot::state_ranges, watchers::Watchers,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -62,6 +62,7 @@ pub(crate) struct Shared {
     pub settings: Settings,
     pub metrics: Arc<Metrics>,
     pub metering: Metering,
+    pub region_clocks: Arc<RegionClocks>,
     pub flushes: Arc<Notify>,
     description: PartitionDescription,
     pub state: RwLock<PartitionState>,
@@ -96,6 +97,7 @@ impl Shared {
             settings: parts.settings.clone(),
             metrics: parts.metrics.clone(),
             metering: Metering::new(parts.meters.clone(), description.id, description.table),
+            region_clocks: parts.region_clocks.clone(),
             flushes: parts.flushes.clone(),
             description,
             state: RwLock::new(fresh),

@@ -18,13 +18,15 @@ use std::{collections::BTreeMap, sync::Arc};
 pub struct Reading<'a> {
     base: &'a Base<'a>,
     based_on: Option<EntryNumber>,
+    /// As in [`Now`](super::Now).
+    pub(crate) regions_ms: Option<u64>,
     /// Rows as the command itself leaves them, item by item.
     written: BTreeMap<Bytes, Option<Bytes>>,
 }
 
 impl<'a> Reading<'a> {
-    pub fn new(base: &'a Base<'a>) -> Reading<'a> {
-        Reading { base, based_on: None, written: BTreeMap::new() }
+    pub fn new(base: &'a Base<'a>, regions_ms: Option<u64>) -> Reading<'a> {
+        Reading { base, based_on: None, regions_ms, written: BTreeMap::new() }
     }
 
     pub fn based_on(&self) -> Option<EntryNumber> {

@@ -98,7 +98,7 @@ fn read(
     Ok(Ok(RegionFeed {
         items,
         after,
-        watermark_ms: is_settled.then_some(state.progress.last_timestamp.wall_ms),
+        watermark_ms: is_settled.then_some(regions.floor_ms()),
         up_to,
         copy: sent.copy,
         more,

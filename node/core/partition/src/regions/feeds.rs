@@ -10,7 +10,7 @@ use super::{
 use crate::{
     change_log::changes_after,
     command::{Answer, Read, Write, answered},
-    effects::EntryNumber,
+    effects::{Effects, EntryNumber},
     evaluate::{Outcome, Reading, Turn},
     global_indexes::Backfill,
     keys::tag,
@@ -22,7 +22,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use stator_catalog::TokenRange;
 use stator_changelog::SequenceNumber;
-use stator_format::first_version;
+use stator_format::{Record, first_version};
 use stator_item::{IndexNumber, RegionId};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -51,6 +51,32 @@ struct InRegions {
     own: RegionId,
     sent: BTreeMap<RegionId, SentTo>,
     watermarks: Watermarks,
+    /// What is written here from now on has a version of this time or later, in milliseconds since 1970.
+    floor_ms: u64,
+}
+
+/// As it was while versions always had the partition's time.
+#[derive(Serialize, Deserialize)]
+struct WithoutFloor {
+    version: u64,
+    own: RegionId,
+    sent: BTreeMap<RegionId, SentTo>,
+    watermarks: Watermarks,
+}
+
+impl Record for InRegions {
+    const NAME: &'static str = WithoutFloor::NAME;
+    const VERSION: u8 = 2;
+    type Former = WithoutFloor;
+
+    fn from_former(WithoutFloor { version, own, sent, watermarks }: WithoutFloor) -> InRegions {
+        InRegions { version, own, sent, watermarks, floor_ms: 0 }
+    }
+
+    fn to_former(&self) -> Option<WithoutFloor> {
+        let InRegions { version, own, sent, watermarks, floor_ms } = self.clone();
+        (floor_ms == 0).then_some(WithoutFloor { version, own, sent, watermarks })
+    }
 }
 
 /// A region has everything up to `to`, and that much of the copy. Never moves backwards.
@@ -82,9 +108,11 @@ pub enum RegionsChange {
     /// The region gets by a copy what it has not got by records.
     Copy(RegionId),
     Hear(Watermark),
+    /// To that time, in milliseconds since 1970.
+    RaiseFloor(u64),
 }
 
-first_version!(1, InRegions => "regions of a partition", RegionsChange => "change of a partition's regions");
+first_version!(1, WithoutFloor => "regions of a partition", RegionsChange => "change of a partition's regions");
 answered!(MoveRegionFeed, Done);
 answered!(ReleaseLog, Done);
 answered!(ShowRegionFeeds, RegionFeeds(Vec<RegionFeedStatus>));
@@ -110,7 +138,10 @@ impl Write for MoveRegionFeed {
         let moves = sent.cursor < self.to
             || Some(sent.watermark_ms) < self.watermark_ms
             || sent.copy == self.copy && sent.copied < self.copied;
-        Ok(turn.done(Ok(moves.then(|| PartChange::Regions(RegionsChange::Move(self.clone()))))))
+        // Not by this clock alone: if that is ahead, all later versions would be, too.
+        let floor = turn.now.regions_ms.map(|ms| RegionsChange::RaiseFloor(ms.min(turn.timestamp.wall_ms)));
+        let parts = [RegionsChange::Move(self.clone())].into_iter().chain(floor).map(PartChange::Regions).collect();
+        Ok((moves.then(|| Effects { parts, ..Effects::default() }), turn.timestamp, Ok(Reply::Done)))
     }
 }
 
@@ -154,6 +185,10 @@ impl Regions {
         self.0.as_ref()?.sent.get(&region)
     }
 
+    pub(super) fn floor_ms(&self) -> u64 {
+        self.0.as_ref().map_or(0, |regions| regions.floor_ms)
+    }
+
     /// Tombstones of lower versions are needed no more, in milliseconds since 1970.
     pub(super) fn needed_from_ms(&self, tokens: TokenRange) -> u64 {
         self.0.as_ref().map_or(0, |regions| watermarks::needed_from_ms(&regions.sent, &regions.watermarks, tokens))
@@ -195,7 +230,7 @@ impl Regions {
             };
             (*region, sent)
         });
-        let regions = InRegions { version, own: region, sent: sent.collect(), watermarks };
+        let regions = InRegions { version, own: region, sent: sent.collect(), watermarks, floor_ms: self.floor_ms() };
         if regions.sent.is_empty() && !known.is_empty() {
             at.delete_items(tombstones::bounds(at.progress.table, at.progress.tokens));
         }
@@ -221,25 +256,32 @@ impl SentTo {
     }
 }
 
-/// Whether the table lies in other regions, as far as that is in flight.
+/// What entries that are in flight change of it.
 #[derive(Debug, Default)]
-pub struct RegionsInFlight(Option<(Option<RegionId>, EntryNumber)>);
+pub struct RegionsInFlight {
+    /// Whether the table lies in other regions.
+    region: Option<(Option<RegionId>, EntryNumber)>,
+    pub(super) floor_ms: u64,
+}
 
 impl RegionsInFlight {
     pub(super) fn region(&self) -> Option<(Option<RegionId>, EntryNumber)> {
-        self.0
+        self.region
     }
 }
 
 impl parts::InFlight<RegionsChange> for RegionsInFlight {
     fn add(&mut self, entry: EntryNumber, change: &RegionsChange) {
         if let RegionsChange::Replicate(Replicate { region, to, .. }) = change {
-            self.0 = Some(((!to.is_empty()).then_some(*region), entry));
+            self.region = Some(((!to.is_empty()).then_some(*region), entry));
+        }
+        if let RegionsChange::RaiseFloor(floor_ms) = change {
+            self.floor_ms = self.floor_ms.max(*floor_ms);
         }
     }
 
     fn release(&mut self, applied: EntryNumber) {
-        self.0.take_if(|(_, entry)| *entry <= applied);
+        self.region.take_if(|(_, entry)| *entry <= applied);
     }
 }
 
@@ -265,6 +307,11 @@ impl Part for Regions {
             RegionsChange::Copy(region) => {
                 let progress = at.progress;
                 self.change(region, at, |sent| sent.begin_copy(progress));
+            }
+            RegionsChange::RaiseFloor(floor_ms) => {
+                if let Some(regions) = self.0.as_deref().filter(|regions| regions.floor_ms < floor_ms) {
+                    self.put(InRegions { floor_ms, ..regions.clone() }, at);
+                }
             }
             RegionsChange::Hear(watermark) => {
                 let Some(mut regions) = self.0.as_deref().cloned() else { return };

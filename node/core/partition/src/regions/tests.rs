@@ -419,3 +419,44 @@ fn a_table_that_leaves_its_group_keeps_no_tombstones() {
     let merge = Merge { items: Vec::new() };
     assert!(matches!(world.0[0].write(&merge.into()), Err(Refusal::Unavailable(_))));
 }
+
+#[test]
+fn a_clock_that_is_ahead_decides_nothing_once_that_is_known() {
+    let mut world = World::of(&table(false, false));
+    let hours = 6 * 3_600_000;
+    (world.0[1].now_ms, world.0[1].ahead_ms) = (1_000 + hours, None);
+    world.write(1, "put a=1 x=1");
+    world.exchange_all();
+    world.0[1].ahead_ms = Some(hours);
+    world.write(1, "put a=2 x=1");
+    world.0[0].now_ms += 10;
+    world.write(0, "put a=2 x=2");
+    world.exchange_all();
+    world.assert_equal();
+    assert_eq!(world.items(0), ["a=1 x=1", "a=2 x=2"]);
+}
+
+#[test]
+fn no_version_is_older_than_other_regions_were_promised() {
+    let mut world = World::of(&table(false, false));
+    world.0[0].now_ms = 9_000;
+    let RegionFeed { up_to, copy, copied, watermark_ms, .. } = world.feed(0, 1);
+    world.0[0].evaluate(&MoveRegionFeed { region: REGIONS[1], to: up_to, watermark_ms, copy, copied }.into());
+    // The others' clocks are set back. The floor is in flight at the first write, and applied at the second.
+    world.0[0].ahead_ms = Some(5_000);
+    world.write(0, "put a=1 x=1");
+    world.write(0, "put a=2 x=1");
+    world.send_all(0, 1);
+    assert_eq!(world.feed(0, 1).watermark_ms, Some(9_000));
+    assert!(world.rows(0).iter().all(|(_, version, _)| version.wall_ms == 9_000));
+}
+
+#[test]
+fn what_comes_twice_is_written_once() {
+    let mut world = World::of(&table(false, true));
+    world.exchange_all();
+    world.write(0, "put a=1 x=1");
+    let again = Merge { items: world.feed(0, 1).items };
+    world.send_all(0, 1);
+    assert_eq!(world.0[1].evaluate(&again.into()).effects, None);
+}

@@ -92,7 +92,7 @@ impl Partition {
         };
         let mut overlay = Overlay::new(TERM, &self.state, self.state.last_entry());
         let base = Base { state: &self.state, overlay: &overlay, rows: &self.rows };
-        let evaluated = evaluate(&call, &base, Now { wall_ms, node: 1 }).expect("maps can be read");
+        let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 }).expect("maps can be read");
         if let Some(effects) = evaluated.effects {
             let mut pack = Pack::default();
             pack.add(effects, evaluated.timestamp, &mut overlay);

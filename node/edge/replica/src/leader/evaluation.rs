@@ -192,7 +192,9 @@ impl Evaluation {
         }
         // Rows are read after the overlay. The overlay drops an effect only when it is in the rows, so every write is seen in one of them.
         let base = Base { state: &state, overlay: &self.overlay, rows: &LiveRows { rows: &*shared.rows, reach } };
-        let now = Now { wall_ms: shared.environment.clock.wall_ms(), node: shared.replica.0 as u32 };
+        let clock = &*shared.environment.clock;
+        let regions_ms = state.regions().next().and_then(|_| shared.region_clocks.agreed_ms(clock));
+        let now = Now { wall_ms: clock.wall_ms(), regions_ms, node: shared.replica.0 as u32 };
         evaluate(call, &base, now)
     }
 

@@ -1,4 +1,4 @@
-//! The time by which items expire, although the clocks of nodes differ.
+//! One time for nodes, or for regions, although their clocks differ.
 
 /// The latest time that more than half of these clocks have reached. `None` if too few of the cluster's `nodes_count` clocks are known, as
 /// a single wrong one could then decide.
