@@ -180,13 +180,15 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Waits for the next change, and saves the position meanwhile. `false`: the session has ended, or the table has left the region.
+    /// Waits for the next change or copy, and saves the position meanwhile. `false`: the session has ended, or the table has left the region.
     async fn wait(&mut self) -> Result<bool, SendError> {
         loop {
             if !self.led.is_led() || !self.led.sends_to(self.region) {
                 return Ok(false);
             }
-            if self.position.as_ref().is_none_or(|position| self.led.last_change() > position.up_to) {
+            let (last_change, copy) = (self.led.last_change(), self.led.copy_for(self.region));
+            if self.position.as_ref().is_none_or(|position| last_change > position.up_to || copy > Some(position.copy))
+            {
                 return Ok(true);
             }
             let environment = self.environment().clone();

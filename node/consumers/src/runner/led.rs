@@ -75,7 +75,12 @@ impl Led {
 
     /// Whether the partition, as applied, keeps its changes for another region.
     pub fn sends_to(&self, region: RegionId) -> bool {
-        self.feeding.borrow().regions.contains(&region)
+        self.copy_for(region).is_some()
+    }
+
+    /// The number of the last copy of all items that was begun for that region.
+    pub fn copy_for(&self, region: RegionId) -> Option<u64> {
+        self.feeding.borrow().regions.iter().find(|(to, _)| *to == region).map(|(_, copy)| *copy)
     }
 
     /// Asks the partition itself, which answers only while it is led here.

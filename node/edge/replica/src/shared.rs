@@ -47,7 +47,8 @@ pub(crate) struct Progress {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Feeding {
     pub indexes: Vec<TableId>,
-    pub regions: Vec<RegionId>,
+    /// Each with the number of its last copy.
+    pub regions: Vec<(RegionId, u64)>,
     /// 0 where nobody reads it.
     pub last_change: SequenceNumber,
     /// The replica was closed: no further news will come.

@@ -359,8 +359,8 @@ impl Part for Regions {
 }
 
 impl PartitionState {
-    /// The regions that get what is written here.
-    pub fn regions(&self) -> impl Iterator<Item = RegionId> {
-        self.parts.regions.0.iter().flat_map(|regions| regions.sent.keys().copied())
+    /// The regions that get what is written here, each with the number of the last copy that was begun for it.
+    pub fn regions(&self) -> impl Iterator<Item = (RegionId, u64)> {
+        self.parts.regions.0.iter().flat_map(|regions| &regions.sent).map(|(region, sent)| (*region, sent.copy))
     }
 }
