@@ -60,7 +60,8 @@ pub(crate) fn ahead(seed: u64) -> Played {
             regions.cut(1, 0);
             regions.cut(1, 2);
             regions.put(1, pk, number(1)).await?;
-            sleep(Duration::from_secs(2)).await;
+            // Simulated clocks begin with their machines, and so are seconds apart anyway.
+            sleep(A_WHILE).await;
             regions.put(0, pk, number(2)).await?;
             regions.lines.mend_all();
             regions.have(0..3, pk, number(2)).await?;
