@@ -1,4 +1,4 @@
-"""What an answer from memory costs, beside Redis and beside the same read over HTTP. Not a test: a program that measures.
+"""What hits, misses and writes cost with the accelerator, beside Redis and beside HTTP. Not a test: a program that measures.
 
     STATOR_BINARY=~/.cache/stator-target/release/stator python tests/python/accelerated_hits.py [--redis PROGRAM]
 
@@ -7,9 +7,11 @@ turns, and medians of the processor time for a request are compared. Values have
 """
 
 import argparse
+import contextlib
 import datetime
 import hashlib
 import hmac
+import json
 import os
 import random
 import select
@@ -24,11 +26,13 @@ import cluster as clusters
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from measuring import cpu_seconds, resident_mib, say
+from measuring import cpu_seconds, resident_mib, say, write_batch
 
 ITEMS = 10_000
 VALUE_BYTES = 1_024
 TABLE = "hits"
+# Nobody reads it from memory, so its writes are told to nobody.
+PLAIN = "plain"
 
 
 def head(major, number):
@@ -70,6 +74,11 @@ def dax_get(key):
     return method(263244906) + head(2, len(TABLE)) + TABLE.encode() + head(2, len(key)) + key + b"\xf6"
 
 
+def dax_put(key, list_id):
+    parts = (TABLE.encode(), key.encode(), list_id + text("x" * VALUE_BYTES))
+    return method(-2106490455) + b"".join(head(2, len(part)) + part for part in parts) + b"\xf6"
+
+
 def http(cluster, operation, body):
     """A signed request as it goes over the wire."""
     url = cluster.nodes[0].endpoint
@@ -85,8 +94,8 @@ def exchange(port, first, request):
     """The reply to one request, read until nothing more comes."""
     with socket.create_connection(("127.0.0.1", port)) as connection:
         connection.sendall(first + request)
+        reply = connection.recv(1 << 16)
         connection.settimeout(0.3)
-        reply = b""
         try:
             while part := connection.recv(1 << 16):
                 reply += part
@@ -123,12 +132,12 @@ def drive(port, first, requests, reply, seconds, connections=64):
 
 
 class Way:
-    """One way to ask for an item: where, with what, and whose processor time it takes."""
+    """One way to read or write an item: where, with what, and whose processor time it takes."""
 
     def __init__(self, name, pid, port, first, requests):
         self.name, self.pid, self.port, self.first, self.requests = name, pid, port, first, requests
         reply = exchange(port, first(), requests[0])
-        assert VALUE_BYTES < len(reply) < 2 * VALUE_BYTES, (name, reply[:300])
+        assert VALUE_BYTES < len(reply) + len(requests[0]) and reply.startswith((b"\x80", b"HTTP/1.1 200", b"$")), (name, reply[:300])
         self.reply, self.costs, self.medians = reply, [], []
 
     def measure(self, seconds):
@@ -142,17 +151,20 @@ class Way:
         return statistics.median(self.costs)
 
 
-def load(client):
+def item(number):
+    return {"k": {"S": f"key-{number:08}"}, "v": {"S": "x" * VALUE_BYTES}}
+
+
+def load(client, table, items):
     client.create_table(
-        TableName=TABLE,
+        TableName=table,
         KeySchema=[{"AttributeName": "k", "KeyType": "HASH"}],
         AttributeDefinitions=[{"AttributeName": "k", "AttributeType": "S"}],
         BillingMode="PAY_PER_REQUEST",
     )
-    client.get_waiter("table_exists").wait(TableName=TABLE, WaiterConfig={"Delay": 1, "MaxAttempts": 30})
-    for first in range(0, ITEMS, 25):
-        puts = [{"k": {"S": f"key-{n:08}"}, "v": {"S": "x" * VALUE_BYTES}} for n in range(first, first + 25)]
-        client.batch_write_item(RequestItems={TABLE: [{"PutRequest": {"Item": item}} for item in puts]})
+    client.get_waiter("table_exists").wait(TableName=table, WaiterConfig={"Delay": 1, "MaxAttempts": 30})
+    for first in range(0, items, 25):
+        write_batch(client, table, [{"PutRequest": {"Item": item(number)}} for number in range(first, first + 25)])
 
 
 def redis(program, folder):
@@ -172,45 +184,110 @@ def resp(*words):
     return f"*{len(words)}\r\n".encode() + b"".join(f"${len(word)}\r\n{word}\r\n".encode() for word in words)
 
 
+def signed():
+    return greeting(clusters.ROOT_KEY, clusters.ROOT_SECRET)
+
+
+@contextlib.contextmanager
+def loaded_node(memory, items=ITEMS):
+    """A cluster of one node, its process id and its port for DAX."""
+    with tempfile.TemporaryDirectory() as folder:
+        (port,) = clusters.free_ports(1)
+        flags = ["--accelerator", f"127.0.0.1:{port}", "--accelerator-memory", memory]
+        cluster = clusters.start(clusters.started_nodes(Path(folder), 1, *flags))
+        try:
+            load(cluster.client(), TABLE, items)
+            yield cluster, cluster.nodes[0].process.pid, port
+        finally:
+            cluster.kill()
+
+
+def over_http(name, cluster, operation, bodies):
+    node = cluster.nodes[0]
+    return Way(name, node.process.pid, node.port, bytes, [http(cluster, operation, json.dumps(body)) for body in bodies])
+
+
+def gets(cluster, pid, port, name, is_strong):
+    """Of all items: by DAX, and over HTTP."""
+    keys = [item(number)["k"] for number in range(ITEMS)]
+    bodies = [{"TableName": TABLE, "Key": {"k": key}, "ConsistentRead": is_strong} for key in keys]
+    by_dax = Way(name, pid, port, signed, [dax_get(key["S"]) for key in keys])
+    return [by_dax, over_http("strong GetItem" if is_strong else "GetItem", cluster, "GetItem", bodies)]
+
+
+def compare(ways, options, before_round=lambda: None):
+    """Each beside the last one, round by round."""
+    os.sched_setaffinity(0, {1})
+    drive(ways[0].port, ways[0].first(), ways[0].requests, ways[0].reply, 5)
+    for _ in range(options.rounds):
+        before_round()
+        for way in ways:
+            way.measure(options.seconds)
+    for way in ways:
+        ratio = statistics.median(cost / other for cost, other in zip(way.costs, ways[-1].costs))
+        say(f"median of {way.name}: {way.cost():.1f} us, {ratio:.2f} x {ways[-1].name}")
+
+
+def hits(options):
+    with loaded_node("256MiB") as node, contextlib.ExitStack() as ending:
+        ways = gets(*node, "hit", is_strong=True)
+        if options.redis:
+            process, port = redis(options.redis, ending.enter_context(tempfile.TemporaryDirectory()))
+            ending.callback(ending.enter_context(process).kill)
+            ways.append(Way("Redis", process.pid, port, bytes, [resp("GET", f"key-{n:08}") for n in range(ITEMS)]))
+        compare(ways, options)
+
+
+def misses(options):
+    # Room for one item in a hundred.
+    with loaded_node("140KB") as node:
+        compare(gets(*node, "miss", is_strong=False), options)
+
+
+def writes(options):
+    with loaded_node("256MiB") as (cluster, pid, port):
+        load(cluster.client(), PLAIN, ITEMS)
+        list_id = exchange(port, signed(), method(-1230579644) + head(4, 1) + text("v"))[1:]
+        items = [item(number) for number in range(2_000)]
+        ways = [Way("put by DAX, fresh", pid, port, signed, [dax_put(one["k"]["S"], list_id) for one in items])]
+        for name, table in (("PutItem, fresh", TABLE), ("PutItem", PLAIN)):
+            ways.append(over_http(name, cluster, "PutItem", [{"TableName": table, "Item": one} for one in items]))
+        # Only a table that is read from memory has its writes told.
+        reads = Way("reads", pid, port, signed, [dax_get(one["k"]["S"]) for one in items])
+        compare(ways, options, lambda: drive(port, signed(), reads.requests, reads.reply, 1))
+
+
+def memory(_options):
+    items, step = 100_000, 20_000
+    with loaded_node("256MiB", items) as (cluster, pid, port):
+        # Without its write buffers, and with all that storage keeps of the items, only the cache grows.
+        cluster.nodes[0].stop()
+        pid = clusters.start(cluster).nodes[0].process.pid
+        length = len(exchange(port, signed(), dax_get("key-00000000")))
+        with socket.create_connection(("127.0.0.1", port)) as connection:
+            connection.sendall(signed())
+            for ending in (b"\xbf\x02\xf5\xff", b"\xf6"):  # With ConsistentRead, and without.
+                sizes = []
+                for number in range(items):
+                    connection.sendall(dax_get(f"key-{number:08}")[:-1] + ending)
+                    connection.recv(length, socket.MSG_WAITALL)
+                    if (number + 1) % step == 0:
+                        sizes.append(resident_mib(pid))
+        each = [round((after - before) * 2**20 / step) for before, after in zip(sizes, sizes[1:])]
+        say(f"bytes for each item more: {each}, {statistics.mean(each) / (12 + VALUE_BYTES):.2f} x key and value")
+
+
 def main():
+    parts = {part.__name__: part for part in (hits, misses, writes, memory)}
     options = argparse.ArgumentParser()
+    options.add_argument("--only", choices=parts, nargs="+", default=parts)
     options.add_argument("--redis", help="its program")
     options.add_argument("--rounds", type=int, default=5)
     options.add_argument("--seconds", type=float, default=4)
     options = options.parse_args()
-    os.sched_setaffinity(0, {0})  # The servers inherit it.
-    with tempfile.TemporaryDirectory() as folder:
-        (dax_port,) = clusters.free_ports(1)
-        cluster = clusters.started_nodes(Path(folder), 1, "--accelerator", f"127.0.0.1:{dax_port}")
-        clusters.start(cluster)
-        other = None
-        try:
-            load(cluster.client())
-            keys = [f"key-{number:08}" for number in range(ITEMS)]
-            pid = cluster.nodes[0].process.pid
-            first = lambda: greeting(cluster.access_key, cluster.secret_key)
-            asked = '{"TableName": "%s", "Key": {"k": {"S": "%s"}}%s}'
-            strong = [http(cluster, "GetItem", asked % (TABLE, key, ', "ConsistentRead": true')) for key in keys[:2_000]]
-            ways = [
-                Way("DAX, from memory", pid, dax_port, first, [dax_get(key) for key in keys]),
-                Way("HTTP, strong", pid, cluster.nodes[0].port, bytes, strong),
-            ]
-            if options.redis:
-                other, port = redis(options.redis, folder)
-                ways.append(Way("Redis", other.pid, port, bytes, [resp("GET", key) for key in keys]))
-            os.sched_setaffinity(0, {1})
-            drive(dax_port, first(), ways[0].requests, ways[0].reply, 5)
-            for _ in range(options.rounds):
-                for way in ways:
-                    way.measure(options.seconds)
-            for way in ways[1:]:
-                say(f"processor time, {ways[0].name} / {way.name}: {ways[0].cost() / way.cost():.2f}")
-            say(f"memory of the node: {resident_mib(pid):.0f} MiB")
-        finally:
-            cluster.kill()
-            if other:
-                other.kill()
-                other.wait()
+    for name in options.only:
+        os.sched_setaffinity(0, {0})  # The servers inherit it.
+        parts[name](options)
 
 
 if __name__ == "__main__":
