@@ -4,6 +4,7 @@
 //! A schedule is played with a seed, which decides all that it leaves open: delays, elections, how long syncs take. The sound product
 //! passes each with every seed; `mutants.rs` says which mistakes each shows.
 
+mod caches;
 mod catching_up;
 mod entries;
 mod impairments;
@@ -60,6 +61,12 @@ schedules! {
     RESTARTED_VOTER = "restarted-voter", leases::restarted_voter;
     /// A leader that was deposed without knowing it refuses a write by what it has.
     REFUSAL = "refusal", leases::refusal;
+    /// A cache hears that it may answer reads when the leader has long stopped waiting for it.
+    LATE_LOAN = "late-loan", caches::late_loan;
+    /// The only voter of a group dies and is back at once, while a cache that is cut off may still answer reads.
+    RESTARTED_LENDER = "restarted-lender", caches::restarted_lender;
+    /// An item is made of which a cache knows that it is not there.
+    MISSING_ITEM = "missing-item", caches::missing_item;
     /// Power is lost everywhere as soon as a write is acknowledged, while syncs take long.
     LOST_POWER = "lost-power", outages::lost_power;
     /// A leader dies as soon as a write is acknowledged, and its successor is asked at once to write on what was written.
@@ -84,6 +91,14 @@ schedules! {
     POWER_LOST_AT_JOINING = "power-lost-at-joining", regressions::power_lost_at_joining;
     /// Three regions have a table together while lines are cut, nodes die and clocks are wrong.
     REGIONS = "regions", crate::regions::play;
+    /// A region whose clock is hours ahead is cut off, and writes an item before another region does.
+    REGION_AHEAD = "region-ahead", crate::regions::troubles::ahead;
+    /// A region cannot take what comes: its disk is full, its release is older, its index wants another type, its capacity is used up.
+    REGION_HINDERED = "region-hindered", crate::regions::troubles::hindered;
+    /// A table gets replicas while it is written and nodes die; later it is made again while one of them still has writes for the old one.
+    REGION_COMES_AND_GOES = "region-comes-and-goes", crate::regions::troubles::comes_and_goes;
+    /// A region dies for good when only one of the others has its last write.
+    REGION_LOST = "region-lost", crate::regions::troubles::lost;
     /// A leader ends in order while all others have just started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a group that sleeps dies, and is taken out of the cluster before anybody counts it as dead.

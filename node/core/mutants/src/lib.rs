@@ -39,6 +39,12 @@ mutants! {
     LeaseInTransfer = "lease-in-transfer",
     /// A cache stores what it read, whatever it was told since.
     StoreOutdated = "store-outdated",
+    /// A cache counts the time that it was lent from when it heard of that.
+    LentFromAnswer = "lent-from-answer",
+    /// A leader that starts again does not wait for what it may have lent before.
+    ForgetLent = "forget-lent",
+    /// A cache keeps that an item is not there when the item is made.
+    KeepMissing = "keep-missing",
     /// A cache stores an item on which a transaction's intent stands.
     StoreThroughIntent = "store-through-intent",
     /// A cache keeps pages of a partition key when one of its items is written.
@@ -153,6 +159,8 @@ mutants! {
     MergeByArrival = "merge-by-arrival",
     /// What comes from another region counts as written when it came.
     StampOnArrival = "stamp-on-arrival",
+    /// A region stamps its writes by its own clock, however far that is ahead of the others'.
+    StampByOwnClock = "stamp-by-own-clock",
     /// Nothing is kept of an item that was deleted from a global table.
     ForgetDeletes = "forget-deletes",
     /// What was deleted from a global table is forgotten though others may still send what they wrote before.

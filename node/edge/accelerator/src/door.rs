@@ -57,6 +57,8 @@ pub struct Figures {
     /// About.
     pub entries: u64,
     pub bytes: u64,
+    /// The longest time since a leader vouched for what is kept of its partition.
+    pub age_ms: u64,
 }
 
 /// The memory of one node.
@@ -98,7 +100,7 @@ impl Accelerator {
 
     pub fn figures(&self) -> Figures {
         let ((hits, misses), (entries, bytes)) = (self.metrics.reads(), self.cache.size());
-        Figures { hits, misses, entries, bytes }
+        Figures { hits, misses, entries, bytes, age_ms: self.watches.age().as_millis() as u64 }
     }
 
     /// Keeps the gauges up to date. Runs for as long as the node does.
@@ -107,6 +109,7 @@ impl Accelerator {
             let (entries, bytes) = self.cache.size();
             self.metrics.entries.set(entries as i64);
             self.metrics.bytes.set(bytes as i64);
+            self.metrics.age.set(self.watches.age().as_secs_f64());
             self.metrics.watched.set(self.watches.count() as i64);
             self.node.environment().sleep(Duration::from_secs(5)).await;
         }
@@ -153,7 +156,7 @@ impl Accelerator {
             return None;
         }
         match (&kept.held, &read.command) {
-            (Held::Item(got), Command::Get(get)) => Some(Reply::Got(got.project(get.projection.as_ref()).ok()?)),
+            (Held::Item(item), Command::Get(_)) => read.answer(Reply::Got(item.got())).ok(),
             (Held::Pages(pages), _) => pages.get(&codec::encode_command(&read.command)).cloned().map(Reply::Page),
             _ => None,
         }
@@ -206,11 +209,9 @@ impl Accelerator {
     fn keep(&self, read: &Read, key: &[u8], watch: &Arc<Watch>, read_at: EntryNumber, reply: &Reply) -> bool {
         let now = self.node.environment().clock.elapsed();
         match reply {
-            Reply::Got(got) => {
-                watch.keep(Covers::Item(key), read_at, now, || self.cache.put_item(key, watch, got.clone()))
-            }
+            Reply::Got(got) => watch.keep(Covers::Item(key), read_at, now, || self.cache.put_item(key, watch, got)),
             Reply::Intended(met) if stator_mutants::is(Mutant::StoreThroughIntent) => {
-                watch.keep(Covers::Item(key), read_at, now, || self.cache.put_item(key, watch, met.old.clone()))
+                watch.keep(Covers::Item(key), read_at, now, || self.cache.put_item(key, watch, &met.old))
             }
             Reply::Page(page) => {
                 let covers = if read.is_scan() { Covers::Partition } else { Covers::Token(key) };
@@ -226,7 +227,7 @@ impl Accelerator {
         for item in written {
             let row_key = key::row_key(table, IndexNumber::ITEMS, item);
             // A read that began before the write keeps the former item yet.
-            self.loads.ended(&(Promise::Dax, row_key.clone(), Vec::new())).await;
+            self.loads.ended(&LoadKey::of_item(Promise::Dax, &row_key)).await;
             self.cache.remove(&row_key);
         }
     }
@@ -272,11 +273,10 @@ impl Read {
 
     /// Reads with equal keys have equal answers, but for what is projected.
     fn load_key(&self, key: &[u8]) -> LoadKey {
-        let page = match &self.command {
-            Command::Get(_) => Vec::new(),
-            page => codec::encode_command(page),
-        };
-        (self.promise, key.to_vec(), page)
+        match &self.command {
+            Command::Get(_) => LoadKey::of_item(self.promise, key),
+            page => LoadKey::of_page(self.promise, key, page),
+        }
     }
 
     fn is_scan(&self) -> bool {
@@ -304,7 +304,7 @@ impl Read {
     /// The answer as this command wants it.
     fn answer(&self, whole: Reply) -> Result<Reply, Refusal> {
         match (&self.command, whole) {
-            (Command::Get(get), Reply::Got(got)) => {
+            (Command::Get(get), Reply::Got(got)) if get.projection.is_some() => {
                 let projected = got.project(get.projection.as_ref());
                 projected.map(Reply::Got).map_err(|error| Refusal::Unavailable(error.to_string()))
             }
@@ -325,13 +325,15 @@ impl AcceleratedDoor {
         (acceleration.promise, self.audience == Audience::Dax || acceleration.is_for_http)
     }
 
-    /// Forgets these items when their write is answered.
-    fn and_forget<'a>(
+    /// Passes a command on by `submit`. Where no leader tells of writes, its items are forgotten when it is answered.
+    fn pass_on<'a>(
         &'a self,
-        table: TableId,
-        written: Vec<Key>,
-        outcome: BoxFuture<'a, Result<Reply, Refusal>>,
+        (table, promise): (TableId, Promise),
+        command: Command,
+        submit: impl FnOnce(Command) -> BoxFuture<'a, Result<Reply, Refusal>>,
     ) -> BoxFuture<'a, Result<Reply, Refusal>> {
+        let written = if promise == Promise::Dax { written(&command) } else { Vec::new() };
+        let outcome = submit(command);
         if written.is_empty() {
             return outcome;
         }
@@ -366,9 +368,8 @@ impl Door for AcceleratedDoor {
         if is_read && is_answered_here && (consistency == Consistency::Eventual || promise == Promise::Strong) {
             return Box::pin(accelerator.read(Read { table, token, command, promise }, deadline));
         }
-        let written = if promise == Promise::Dax { written(&command) } else { Vec::new() };
-        let outcome = accelerator.door.submit(table, token, command, consistency, deadline);
-        self.and_forget(table, written, outcome)
+        let submit = |command| accelerator.door.submit(table, token, command, consistency, deadline);
+        self.pass_on((table, promise), command, submit)
     }
 
     fn submit_born(
@@ -379,9 +380,8 @@ impl Door for AcceleratedDoor {
         birth: Timestamp,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        let written = if self.promise(table).0 == Promise::Dax { written(&command) } else { Vec::new() };
-        let outcome = self.accelerator.door.submit_born(table, token, command, birth, deadline);
-        self.and_forget(table, written, outcome)
+        let submit = |command| self.accelerator.door.submit_born(table, token, command, birth, deadline);
+        self.pass_on((table, self.promise(table).0), command, submit)
     }
 
     fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {

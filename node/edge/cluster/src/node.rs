@@ -24,7 +24,7 @@ use stator_catalog::{CatalogRefusal, Change, ClusterIdentity, FIRST_NODE, FIRST_
 use stator_consensus::{Activity, Failure, Groups};
 use stator_environment::{Environment, Network, RaftLog, Regions, Rows, Service, Task};
 use stator_item::{NodeId, PartitionId};
-use stator_replica::Meters;
+use stator_replica::{Meters, RegionClocks};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
@@ -64,6 +64,7 @@ pub struct Node {
     pub(crate) heartbeats: Arc<Heartbeats>,
     pub accelerators: Arc<Accelerators>,
     pub impairments: Arc<Impairments>,
+    pub region_clocks: Arc<RegionClocks>,
     pub(crate) regions: Arc<dyn Regions>,
     tasks: Mutex<Vec<Task>>,
 }
@@ -100,6 +101,7 @@ impl Node {
             meters: Meters::new(parts.replica_settings.throttling, replica_metrics.clone()),
             flushes: Arc::default(),
             request_tokens: Arc::default(),
+            region_clocks: Arc::default(),
             settings: parts.replica_settings,
             metrics: replica_metrics,
             failure: failure.clone(),
@@ -117,14 +119,14 @@ impl Node {
         let watching = Watching { client: client.clone(), groups, rows, log, last_removal, failure };
         watching.begin().await?;
         let heartbeats = Arc::new(Heartbeats::new(host.clone(), metrics));
-        let (accelerators, impairments) = (host.accelerators.clone(), host.impairments.clone());
         let node = Arc::new(Node {
+            accelerators: host.accelerators.clone(),
+            impairments: host.impairments.clone(),
+            region_clocks: host.parts.region_clocks.clone(),
             client,
             host,
             router,
             heartbeats,
-            accelerators,
-            impairments,
             regions,
             tasks: Mutex::default(),
         });

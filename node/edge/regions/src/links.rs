@@ -4,7 +4,7 @@
 //! whichever nodes die in between; and each node knows for itself whether it reaches them.
 
 use crate::{
-    conflicts::Conflicts,
+    conflicts::{self, ConflictQuery, SeenConflicts},
     meeting,
     messages::{Answer, Message},
     metrics::Metrics,
@@ -15,8 +15,9 @@ use futures::future::join_all;
 use prometheus_client::registry::Registry;
 use stator_catalog::{Authorities, AuthorityChange, Catalog, Change, LinkedRegion, REGION_CONTACTS_MAX, RegionChange};
 use stator_cluster::{Deadline, Node};
-use stator_environment::{RegionAddress, RegionError};
+use stator_environment::{Network, RegionAddress, RegionError, Service};
 use stator_item::RegionId;
+use stator_partition::regions::CLOCKS_APART_MS_MAX;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
@@ -24,8 +25,6 @@ const MEET_EVERY: Duration = Duration::from_secs(5);
 const MEET_MAX: Duration = Duration::from_secs(3);
 /// Meetings in a row that have to fail before anybody is told: a region that has just been linked may not know this one yet.
 const FAILURES_TOLD: u32 = 2;
-/// From here on a clock is wrong. People may well write an item in two regions within less.
-const CLOCKS_APART_MAX: Duration = Duration::from_secs(1);
 
 /// What one meeting showed of a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,7 +40,7 @@ impl Met {
     pub fn problem(&self) -> Option<String> {
         let apart = Duration::from_millis(self.clock_ahead_ms.unsigned_abs());
         // When its clock was read is known to half the time that the answer took.
-        (apart > CLOCKS_APART_MAX + self.took / 2).then(|| {
+        (apart > Duration::from_millis(CLOCKS_APART_MS_MAX) + self.took / 2).then(|| {
             let side = if self.clock_ahead_ms < 0 { "behind" } else { "ahead of" };
             let seconds = apart.as_secs_f64();
             format!("its clock is {seconds:.1} s {side} this node's: an older write can win over a newer one; set both clocks")
@@ -52,6 +51,7 @@ impl Met {
 /// A node's part in the links of its cluster.
 pub struct Links {
     node: Arc<Node>,
+    network: Arc<dyn Network>,
     service: RegionService,
     pub(crate) metrics: Metrics,
     /// Places of clients' requests on their way to other regions.
@@ -60,19 +60,20 @@ pub struct Links {
 
 impl Links {
     /// Answers linked regions from now on, and meets them for as long as the node runs.
-    pub fn start(node: &Arc<Node>, registry: &mut Registry) -> Arc<Links> {
+    pub fn start(node: &Arc<Node>, network: Arc<dyn Network>, registry: &mut Registry) -> Arc<Links> {
         let service = RegionService::new(node.clone(), registry);
         node.regions().serve(Arc::new(service.clone()));
+        network.serve(Service::Conflicts, service.conflicts.clone());
         let (metrics, forwarded) = (Metrics::new(registry), Semaphore::new(FORWARDED_MAX));
-        let links = Arc::new(Links { node: node.clone(), service, metrics, forwarded });
+        let links = Arc::new(Links { node: node.clone(), network, service, metrics, forwarded });
         node.run("links", links.clone().follow());
         node.run("meetings", links.clone().meet_all());
         links
     }
 
-    /// The writes that were lost to others, as far as this node has seen them.
-    pub fn conflicts(&self) -> &Conflicts {
-        self.service.conflicts()
+    /// The writes that were lost to others, as far as the nodes of this cluster remember them.
+    pub async fn conflicts(&self, query: &ConflictQuery) -> SeenConflicts {
+        conflicts::gather(&self.node, &*self.network, query).await
     }
 
     /// From now on clients' requests that came to other regions are answered, too, by `edge`.
@@ -114,6 +115,7 @@ impl Links {
             other => return Err(format!("it answers {other:?}")),
         };
         let took = clock.elapsed() - begun;
+        self.node.region_clocks.note(region, now_ms, begun);
         // Its clock was read about half way.
         let here_ms = begun_ms + took.as_millis() as u64 / 2;
         self.note_authorities(region, &catalog).await;
@@ -195,6 +197,7 @@ impl Links {
             let catalog = self.node.catalog();
             let met = join_all(catalog.regions().linked().map(|region| self.meet(region.id))).await;
             seen.retain(|id, _| catalog.regions().with_id(*id).is_some());
+            self.node.region_clocks.retain(|id| catalog.regions().with_id(id).is_some());
             self.metrics.keep(&catalog);
             for (region, met) in catalog.regions().linked().zip(met) {
                 self.metrics.note(&region.name, met.as_ref().ok());

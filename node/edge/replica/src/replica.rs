@@ -9,6 +9,7 @@ use crate::{
     metrics::Metrics,
     pass::Pass,
     read,
+    region_clocks::RegionClocks,
     request::{Consistency, Request},
     rows::ViewedRows,
     settings::Settings,
@@ -52,6 +53,7 @@ pub struct Parts {
     pub settings: Settings,
     pub metrics: Arc<Metrics>,
     pub meters: Arc<Meters>,
+    pub region_clocks: Arc<RegionClocks>,
     /// Notified when a replica of this node proposes an entry, so that the others flush their batches, too: one sync serves all.
     pub flushes: Arc<Notify>,
     /// How many request tokens the replicas hold.
@@ -93,6 +95,7 @@ impl Replica {
         let leads = Arc::new(AtomicBool::new(false));
         let machine = Machine { shared: shared.clone(), leads: leads.clone() };
         let group = parts.groups.open(partition, replica, Arc::new(machine)).await?;
+        shared.watchers.inherit(&parts.environment, group.lent());
         let (sender, mailbox) = mpsc::channel(parts.settings.mailbox_commands_max + ENDS_RESERVED);
         let leader = Leader::new(shared.clone(), group.clone(), leads, mailbox);
         parts.environment.tasks.spawn("leader", Box::pin(leader.run()));

@@ -4,8 +4,9 @@
 //! same applied position. Only [`machine`](crate::machine) writes here.
 
 use crate::{
-    metering::Metering, metrics::Metrics, replica::Parts, request::Request, request_tokens::RequestTokens, rows,
-    rows::ViewedRows, settings::Settings, snapshot::state_ranges, watchers::Watchers,
+    metering::Metering, metrics::Metrics, region_clocks::RegionClocks, replica::Parts, request::Request,
+    request_tokens::RequestTokens, rows, rows::ViewedRows, settings::Settings, snapshot::state_ranges,
+    watchers::Watchers,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -47,7 +48,8 @@ pub(crate) struct Progress {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Feeding {
     pub indexes: Vec<TableId>,
-    pub regions: Vec<RegionId>,
+    /// Each with the number of its last copy.
+    pub regions: Vec<(RegionId, u64)>,
     /// 0 where nobody reads it.
     pub last_change: SequenceNumber,
     /// The replica was closed: no further news will come.
@@ -62,6 +64,7 @@ pub(crate) struct Shared {
     pub settings: Settings,
     pub metrics: Arc<Metrics>,
     pub metering: Metering,
+    pub region_clocks: Arc<RegionClocks>,
     pub flushes: Arc<Notify>,
     description: PartitionDescription,
     pub state: RwLock<PartitionState>,
@@ -99,6 +102,7 @@ impl Shared {
             settings: parts.settings.clone(),
             metrics: parts.metrics.clone(),
             metering: Metering::new(parts.meters.clone(), description.id, description.table),
+            region_clocks: parts.region_clocks.clone(),
             flushes: parts.flushes.clone(),
             description,
             state: RwLock::new(fresh),
