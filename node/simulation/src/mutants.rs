@@ -71,28 +71,6 @@ const THROTTLED: Hunt = Hunt::Schedule(Schedule {
 /// The hunt for a mistake.
 pub fn hunt_for(mutant: Mutant) -> Hunt {
     match mutant {
-        Mutant::AcknowledgeBeforeSync => Hunt::Schedule(schedules::LOST_POWER),
-        Mutant::VoteAfterRestart => Hunt::Schedule(schedules::RESTARTED_VOTER),
-        Mutant::LeaseWithoutMargin => Hunt::Schedule(schedules::SLOW_CLOCK),
-        Mutant::LeaseForEver => Hunt::Schedule(schedules::STANDSTILL),
-        Mutant::LeaseInTransfer => Hunt::Schedule(schedules::HAND_OVER),
-        Mutant::LeaseAsleep => Hunt::Schedule(schedules::SLEEPING_GROUP),
-        Mutant::SpeakUnheard => Hunt::Schedule(schedules::DEAF_LEADER),
-        Mutant::WaitForFormerLeader => Hunt::Schedule(schedules::MUTE_LEADER),
-        Mutant::RefuseWithoutLease => Hunt::Schedule(schedules::REFUSAL),
-        Mutant::EvaluateBeforeOwnTerm => Hunt::Schedule(schedules::NEW_LEADER),
-        Mutant::RemoveAtOnce | Mutant::NeverShrink => Hunt::Schedule(schedules::HASTY_OPERATOR),
-        Mutant::PurgeUnderSnapshot => Hunt::Schedule(schedules::SNAPSHOT_UNDER_WRITES),
-        Mutant::NoVoteWhileInstalling => Hunt::Schedule(schedules::VOTER_WITHOUT_STATE),
-        Mutant::ReadBeforeCaughtUp => Hunt::Schedule(schedules::RETURNING_READER),
-        Mutant::ReadDroppedRows | Mutant::ReopenRemoved => Hunt::Schedule(schedules::DROPPED_REPLICA),
-        Mutant::IgnoreStall => Hunt::Schedule(schedules::STALLED_DISK),
-        Mutant::TrustOwnClock => Hunt::Schedule(schedules::WRONG_CLOCK),
-        Mutant::SweepOldestOnly => Hunt::Schedule(schedules::SICK_HOME),
-        Mutant::SkipTermGuard => Hunt::Schedule(schedules::OTHER_TERM),
-        Mutant::SkipPredecessorCheck => Hunt::Schedule(schedules::LOST_PREDECESSOR),
-        Mutant::MissingAsEver => Hunt::Schedule(schedules::PASSED_BATON),
-        Mutant::ReadOldWithoutLookingAgain => Hunt::Schedule(schedules::FORGOTTEN_COMMIT),
         Mutant::ReadOnFollower | Mutant::StrongAsEventual | Mutant::ReplyBeforeApplied | Mutant::LeaveIndexEntry => {
             INDEXED
         }
@@ -116,19 +94,10 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         Mutant::FinishWithoutExpiry
         | Mutant::LeaveExpiredEntry
         | Mutant::FinishFirstEntryOnly => swarm(&["everything"], 15, 1),
-        Mutant::MergeByArrival
-        | Mutant::StampOnArrival
-        | Mutant::ForgetDeletes
-        | Mutant::DropTombstonesEarly
-        | Mutant::CountUnsentAsSent => Hunt::Schedule(schedules::REGIONS),
         Mutant::StoreOutdated
         | Mutant::KeepAfterGap
         | Mutant::AcknowledgeUnconfirmed
         | Mutant::FillFromFollower => swarm(&["cached"], 15, 1),
-        Mutant::StampByOwnClock => Hunt::Schedule(schedules::REGION_AHEAD),
-        Mutant::LentFromAnswer => Hunt::Schedule(schedules::LATE_LOAN),
-        Mutant::ForgetLent => Hunt::Schedule(schedules::RESTARTED_LENDER),
-        Mutant::KeepMissing => Hunt::Schedule(schedules::MISSING_ITEM),
         Mutant::StoreThroughIntent => accelerated(&["transact-append"], 15, 1),
         Mutant::KeepPages => accelerated(&["set"], 15, 1),
         Mutant::ReadThroughIntent => swarm(&["bank", "transact-append"], 15, 10),
@@ -145,7 +114,46 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         | Mutant::ReadOnce
         // A request must be repeated after its answer was lost, which one seed in fifty or so brings about.
         | Mutant::ForgetRequestTokens => TRANSACTED,
+        other => schedule_for(other).map_or(swarm(&[], 12, 1), Hunt::Schedule),
     }
+}
+
+/// The schedule that shows a mistake, if chance hardly does.
+fn schedule_for(mutant: Mutant) -> Option<Schedule> {
+    Some(match mutant {
+        Mutant::AcknowledgeBeforeSync => schedules::LOST_POWER,
+        Mutant::VoteAfterRestart => schedules::RESTARTED_VOTER,
+        Mutant::LeaseWithoutMargin => schedules::SLOW_CLOCK,
+        Mutant::LeaseForEver => schedules::STANDSTILL,
+        Mutant::LeaseInTransfer => schedules::HAND_OVER,
+        Mutant::LeaseAsleep => schedules::SLEEPING_GROUP,
+        Mutant::SpeakUnheard => schedules::DEAF_LEADER,
+        Mutant::WaitForFormerLeader => schedules::MUTE_LEADER,
+        Mutant::RefuseWithoutLease => schedules::REFUSAL,
+        Mutant::EvaluateBeforeOwnTerm => schedules::NEW_LEADER,
+        Mutant::RemoveAtOnce | Mutant::NeverShrink => schedules::HASTY_OPERATOR,
+        Mutant::PurgeUnderSnapshot => schedules::SNAPSHOT_UNDER_WRITES,
+        Mutant::NoVoteWhileInstalling => schedules::VOTER_WITHOUT_STATE,
+        Mutant::ReadBeforeCaughtUp => schedules::RETURNING_READER,
+        Mutant::ReadDroppedRows | Mutant::ReopenRemoved => schedules::DROPPED_REPLICA,
+        Mutant::IgnoreStall => schedules::STALLED_DISK,
+        Mutant::TrustOwnClock => schedules::WRONG_CLOCK,
+        Mutant::SweepOldestOnly => schedules::SICK_HOME,
+        Mutant::SkipTermGuard => schedules::OTHER_TERM,
+        Mutant::SkipPredecessorCheck => schedules::LOST_PREDECESSOR,
+        Mutant::MissingAsEver => schedules::PASSED_BATON,
+        Mutant::ReadOldWithoutLookingAgain => schedules::FORGOTTEN_COMMIT,
+        Mutant::MergeByArrival
+        | Mutant::StampOnArrival
+        | Mutant::ForgetDeletes
+        | Mutant::DropTombstonesEarly
+        | Mutant::CountUnsentAsSent => schedules::REGIONS,
+        Mutant::StampByOwnClock => schedules::REGION_AHEAD,
+        Mutant::LentFromAnswer => schedules::LATE_LOAN,
+        Mutant::ForgetLent => schedules::RESTARTED_LENDER,
+        Mutant::KeepMissing => schedules::MISSING_ITEM,
+        _ => return None,
+    })
 }
 
 /// Hunts a mistake, and shows that the mistake alone is what was caught. An error says how it survived.

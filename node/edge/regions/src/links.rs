@@ -25,6 +25,8 @@ const MEET_EVERY: Duration = Duration::from_secs(5);
 const MEET_MAX: Duration = Duration::from_secs(3);
 /// Meetings in a row that have to fail before anybody is told: a region that has just been linked may not know this one yet.
 const FAILURES_TOLD: u32 = 2;
+/// The first format of a cluster whose partitions keep a floor for versions, which they do as soon as other regions' clocks are known.
+const FLOOR_FORMAT: u32 = 3;
 
 /// What one meeting showed of a region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -115,7 +117,9 @@ impl Links {
             other => return Err(format!("it answers {other:?}")),
         };
         let took = clock.elapsed() - begun;
-        self.node.region_clocks.note(region, now_ms, begun);
+        if self.node.catalog().format() >= FLOOR_FORMAT {
+            self.node.region_clocks.note(region, now_ms, begun);
+        }
         // Its clock was read about half way.
         let here_ms = begun_ms + took.as_millis() as u64 / 2;
         self.note_authorities(region, &catalog).await;

@@ -3,7 +3,6 @@
 use crate::messages::Answer;
 use stator_catalog::{Catalog, Change, Introduction, LinkedRegion, Outcome, REGIONS_MAX, RegionChange, Stamp};
 use stator_cluster::Node;
-use stator_environment::agreed_ms;
 use stator_item::RegionId;
 use std::time::Duration;
 
@@ -41,14 +40,7 @@ pub(crate) async fn answer(node: &Node, from: RegionId, regions: Vec<LinkedRegio
             refusal = Some(reason);
         }
     }
-    refusal.map_or(Answer::Met { now_ms: cluster_time_ms(node) }, Answer::Refused)
-}
-
-/// The time of most nodes here, as other regions stamp writes by it: one node's wrong clock must not reach them.
-fn cluster_time_ms(node: &Node) -> u64 {
-    let (mut clocks, own_ms) = (node.clocks(), node.environment().clock.wall_ms());
-    clocks.push(own_ms);
-    agreed_ms(clocks, node.catalog().joined_nodes().count()).unwrap_or(own_ms)
+    refusal.map_or(Answer::Met { now_ms: node.environment().clock.wall_ms() }, Answer::Refused)
 }
 
 /// Makes a change unless this node sees that it would be refused: others repeat what they say, and refusals are written, too.

@@ -12,6 +12,9 @@ use std::{
     sync::Arc,
 };
 
+/// The first format of a cluster whose global tables share how their writes are scaled.
+const SHARED_FORMAT: u32 = 3;
+
 /// Makes the change. How writes of a global table are scaled is noted for its other regions, as all of them get all writes.
 pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
     let resource = match &change {
@@ -23,6 +26,7 @@ pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -
     };
     let outcome = catalog.change_scaling(change, at)?;
     if let Some(resource) = resource.filter(|resource| resource.capacity_kind == CapacityKind::Write)
+        && catalog.format >= SHARED_FORMAT
         && let Some((own, dimension)) = catalog.regions().own().zip(catalog.dimension(&resource))
         && let Some(global) = catalog.global_tables.get_mut(&dimension.table)
     {
@@ -32,13 +36,14 @@ pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -
     Ok(outcome)
 }
 
-/// The targets for writes of a table, and of its indexes by their names.
+/// The targets that other regions get: for writes of a table, and of its indexes by their names.
 pub(super) fn write_targets(
     catalog: &Catalog,
     table: TableId,
 ) -> impl Iterator<Item = (Option<String>, &ScalableTarget)> {
     catalog
         .scalable_targets()
+        .filter(|_| catalog.format >= SHARED_FORMAT)
         .filter(move |(dimension, _)| dimension.table == table && dimension.capacity_kind == CapacityKind::Write)
         .filter_map(|(dimension, target)| Some((catalog.scaling_resource(&dimension)?.index, target)))
 }
