@@ -52,7 +52,8 @@ pub(crate) fn recover(directory: &Path) -> Result<Recovered, DiskError> {
     let mut recovered = Recovered { next_batch: 1, ..Recovered::default() };
     let segments = segment::list(directory)?;
     for (position, (number, path)) in segments.iter().enumerate() {
-        let (file, bytes) = segment::read(path).map_err(|error| file_error("read a log segment", path, &error))?;
+        let (file, segment::Contents { bytes, hole_at }) =
+            segment::read(path).map_err(|error| file_error("read a log segment", path, &error))?;
         let header = check_header(&recovered, *number, path, &bytes)?;
         recovered.last_header = Some(header);
         recovered.next_batch = header.first_batch;
@@ -72,7 +73,9 @@ pub(crate) fn recover(directory: &Path) -> Result<Recovered, DiskError> {
         // The others were closed before the next one was begun. What is unreadable in them stays, as evidence: the next
         // header will not fit.
         if position + 1 == segments.len() {
-            check_tail(&recovered, header, bytes.get(end..).unwrap_or_default(), path, end)?;
+            if bytes.get(end..hole_at).unwrap_or_default().iter().any(|byte| *byte != 0) {
+                check_tail(&recovered, header, &bytes[end..], path, end)?;
+            }
             let frames = bytes.get(unproven..end).unwrap_or_default().to_vec();
             recovered.tail = Some(Tail { file, at: unproven, frames });
         }
@@ -156,7 +159,7 @@ pub(crate) fn location(segment: u32, offset: usize, bytes: usize) -> Location {
     Location { segment, offset: fits(offset), bytes: fits(bytes) }
 }
 
-/// Behind the last good frame of the last segment stands nothing, or what an unfinished write left.
+/// What stands behind the last good frame of the last segment must be what an unfinished write left.
 fn check_tail(
     recovered: &Recovered,
     header: SegmentHeader,
@@ -164,9 +167,6 @@ fn check_tail(
     path: &Path,
     end: usize,
 ) -> Result<(), DiskError> {
-    if unread.iter().all(|byte| *byte == 0) {
-        return Ok(());
-    }
     if frame::proves_durable(unread, header.salt, recovered.next_batch) {
         return Err(DiskError::Damaged(format!(
             "log segment {} is unreadable at byte {end} (batch {}), and batches that were written later follow",

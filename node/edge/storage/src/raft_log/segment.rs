@@ -76,9 +76,16 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<(u32, PathBuf)>, DiskError> {
     Ok(segments)
 }
 
-/// Opens a segment and reads it. A hole at its end is not read, but counts as the zeros that it stands for: it is mostly reserved space,
-/// but file systems that compress also make holes of zeros that were written.
-pub(crate) fn read(path: &Path) -> io::Result<(File, Vec<u8>)> {
+/// What a segment holds.
+pub(crate) struct Contents {
+    pub bytes: Vec<u8>,
+    /// From here on the bytes are the zeros of a hole, which cost neither time nor memory until they are looked at. The hole is mostly
+    /// reserved space, but file systems that compress also make holes of zeros that were written.
+    pub hole_at: usize,
+}
+
+/// Opens a segment and reads it.
+pub(crate) fn read(path: &Path) -> io::Result<(File, Contents)> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let mut end = 0;
     loop {
@@ -93,8 +100,9 @@ pub(crate) fn read(path: &Path) -> io::Result<(File, Vec<u8>)> {
         }
     }
     let mut bytes = vec![0; usize::try_from(file.metadata()?.len().max(end)).map_err(io::Error::other)?];
-    file.read_exact_at(&mut bytes[..end as usize], 0)?;
-    Ok((file, bytes))
+    let hole_at = end as usize;
+    file.read_exact_at(&mut bytes[..hole_at], 0)?;
+    Ok((file, Contents { bytes, hole_at }))
 }
 
 /// Writes what a segment holds there already, so that its pages are synced with the segment.

@@ -283,9 +283,9 @@ fn what_is_only_reserved_is_not_read() {
     drop(log);
     let path = directory.path().join("00000001.log");
     let reserved = fs::metadata(&path).expect("the segment").len();
-    let (_, bytes) = segment::read(&path).expect("readable");
+    let (_, contents) = segment::read(&path).expect("readable");
     // Not every file system reserves, and some of them read in larger pieces.
-    assert!(bytes.len() <= 1 << 20, "{} bytes read of {reserved}", bytes.len());
+    assert!(contents.hole_at <= 1 << 20, "{} bytes read of {reserved}", contents.hole_at);
     assert!(reserved == Settings::default().segment_bytes || reserved <= 1 << 20, "{reserved} bytes");
 }
 
