@@ -197,7 +197,8 @@ impl Leader {
         let is_read_ahead = !matches!(call.command, Command::Finish(_));
         let rows: &dyn ReadRow = if is_read_ahead { &read_ahead } else { &self.replica.store };
         let base = Base { state: &self.replica.state, overlay: &self.overlay, rows };
-        let now = Now { wall_ms: self.now_ms, regions_ms: self.ahead_ms.map(|ms| self.now_ms - ms), node: 1 };
+        let regions_ms = self.replica.state.regions().next().and(self.ahead_ms).map(|ms| self.now_ms - ms);
+        let now = Now { wall_ms: self.now_ms, regions_ms, node: 1 };
         let evaluated = evaluate(call, &base, now).expect("rows can be read");
         if let Some(effects) = &evaluated.effects {
             self.pack.add(effects.clone(), evaluated.timestamp, &mut self.overlay);

@@ -263,7 +263,7 @@ fn a_strong_read_is_told_both_items() {
 }
 
 #[test]
-fn a_missing_item_changes_its_version_with_every_delete() {
+fn a_missing_item_changes_its_version_with_each_of_its_deletes() {
     let mut leader = Leader::of(table(false, true));
     leader.write(&command("put a=1")).unwrap();
     let before = transact_get(&leader, &["a=2"]);
@@ -274,7 +274,8 @@ fn a_missing_item_changes_its_version_with_every_delete() {
     assert_ne!(after, before);
     leader.write(&command("put a=3")).unwrap();
     assert_eq!(transact_get(&leader, &["a=2"]), after);
-    leader.write(&one(&["delete a=3", "put a=4"], None)).unwrap();
+    leader.write(&command("put a=2")).unwrap();
+    leader.write(&one(&["delete a=2", "put a=4"], None)).unwrap();
     assert_ne!(transact_get(&leader, &["a=2"]), after);
 }
 
