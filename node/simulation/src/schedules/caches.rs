@@ -75,10 +75,11 @@ pub(super) fn restarted_lender(seed: u64) -> Played {
             // A question that the dying process has in hand would tell the keeper of its end.
             sleep(Duration::from_millis(55)).await;
             stage.cluster.kill(leader);
+            // A node that starts waits for the others' clocks, and the loan would end meanwhile. The keeper's question stays lost.
+            stage.cluster.wires.mend_all();
             if stage.bring_back(leader, &mut played).await && stage.put_next(leader, PK, 5 * WRITE_MAX).await {
                 played.note(judge(stage, keeper).await.broken.pop());
             }
-            stage.cluster.wires.mend_all();
         }
         played
     })

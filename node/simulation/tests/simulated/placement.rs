@@ -1,6 +1,6 @@
 //! Replicas follow the nodes: a removed node's go to an empty one, also when the first one that was chosen dies.
 
-use stator_catalog::{Catalog, Change, NodeState};
+use stator_catalog::{Catalog, Change, Member, NodeState, Role};
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use stator_jobs::AllSettings;
 use stator_simulation::{
@@ -181,7 +181,9 @@ fn a_node_that_is_removed_while_it_runs_hands_over_what_it_leads() {
     simulate(16, async |cluster| {
         grow(&cluster, 4).await;
         create_table(&cluster, NodeId(1), "t").await.expect("a table");
-        becomes(&cluster, 2, "no plans", |catalog| catalog.plans().len() == 0).await;
+        let has_three_voters = |members: &[Member]| members.iter().filter(|one| one.role != Role::Learner).count() >= 3;
+        let is_spread = |catalog: &Catalog| catalog.partitions().all(|partition| has_three_voters(&partition.members));
+        becomes(&cluster, 2, "three voters each", |catalog| is_spread(catalog) && catalog.plans().len() == 0).await;
         // The founder leads the catalog, and runs on.
         remove(&cluster, 2, 1).await;
         becomes(&cluster, 3, "the others took over", |catalog| all_on(catalog, [2, 3, 4])).await;
