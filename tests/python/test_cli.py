@@ -92,7 +92,10 @@ LIST_TABLES = {
 
 @pytest.mark.parametrize("tool", LIST_TABLES)
 def test_a_terminal_calls_the_node_after_the_lines_that_dev_prints(one_node, tool):
-    said = one_node.nodes[0].log.read_text().splitlines()
+    # A node serves before it greets.
+    log = one_node.nodes[0].log
+    clusters.wait_until(lambda: "unset AWS_IGNORE" in log.read_text(), what="the greeting's last line")
+    said = log.read_text().splitlines()
     lines = "\n".join(line for line in said if line.strip().startswith(("export", "unset")))
     assert one_node.nodes[0].endpoint in lines
     assert "TableNames" in in_shell(lines, LIST_TABLES[tool], LEFT_OVER)
