@@ -46,6 +46,9 @@ def replace(cluster, seconds):
 
 
 def stall(cluster, disk, seconds):
+    led = [partition for partition in cluster.nodes[0].status()["partitions"] if partition["table"] and partition["leader"] == 3]
+    assert led, "the third node leads nothing of the table, so clients would not notice"
+    say(f"the third node leads {len(led)} partitions")
     begun, pid = time.time(), cluster.nodes[2].process.pid
     before = resident_mib(pid)
     disk.stall(10 * seconds)
