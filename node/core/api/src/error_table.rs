@@ -128,6 +128,20 @@ impl ApiError {
         ApiError::Serialization(Some(text.into()))
     }
 
+    /// Whether the request is refused for who sent it: his signature, his key or his rights.
+    pub fn refuses_caller(&self) -> bool {
+        matches!(
+            self,
+            ApiError::MissingAuthenticationToken
+                | ApiError::IncompleteSignature(_)
+                | ApiError::UnrecognizedClient
+                | ApiError::MadeUpAccessKey
+                | ApiError::NeedlessSessionToken
+                | ApiError::InvalidSignature(_)
+                | ApiError::AccessDenied(_)
+        )
+    }
+
     /// "Requested resource not found", as item operations say it.
     pub fn no_such_table() -> ApiError {
         ApiError::ResourceNotFound("Requested resource not found".into())

@@ -256,16 +256,7 @@ fn refused(refusal: FunctionRefusal, owner: &Owner) -> Wire {
 
 /// What DynamoDB's edge says as well, with Lambda's status.
 fn shared(error: ApiError) -> Wire {
-    let is_authentication = matches!(
-        error,
-        ApiError::MissingAuthenticationToken
-            | ApiError::IncompleteSignature(_)
-            | ApiError::UnrecognizedClient
-            | ApiError::MadeUpAccessKey
-            | ApiError::NeedlessSessionToken
-            | ApiError::InvalidSignature(_)
-            | ApiError::AccessDenied(_)
-    );
+    let refuses_caller = error.refuses_caller();
     match error {
         ApiError::Throttled(_) | ApiError::ThroughputExceeded(_) => {
             return Wire::of(
@@ -280,7 +271,7 @@ fn shared(error: ApiError) -> Wire {
         _ => {}
     }
     let wire = stator_api::Wire::from(error);
-    let status = if is_authentication { 403 } else { wire.status };
+    let status = if refuses_caller { 403 } else { wire.status };
     Wire::new(status, wire.short_name(), wire.message.clone().unwrap_or_default())
 }
 

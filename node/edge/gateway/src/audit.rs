@@ -109,16 +109,7 @@ impl<'a> Audited<'a> {
 
     /// `None`: the request was refused for its size or the load, and not for who sent it.
     fn of_stranger(&self, error: &ApiError) -> Option<Event> {
-        if !matches!(
-            error,
-            ApiError::MissingAuthenticationToken
-                | ApiError::IncompleteSignature(_)
-                | ApiError::UnrecognizedClient
-                | ApiError::MadeUpAccessKey
-                | ApiError::NeedlessSessionToken
-                | ApiError::InvalidSignature(_)
-                | ApiError::AccessDenied(_)
-        ) {
+        if !error.refuses_caller() {
             return None;
         }
         // Only a key that there is: people mistake the secret for the id.
