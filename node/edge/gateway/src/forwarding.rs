@@ -4,7 +4,6 @@
 //! signature against its own access keys. Reads and writes of items are served where they come.
 
 use crate::{
-    audit::Trail,
     authorization::Peer,
     dynamodb::DynamoDb,
     gateway::Gateway,
@@ -90,7 +89,8 @@ impl Gateway {
             return Err("it is not signed for this region".to_owned());
         }
         let received = self.receive_whole(&head, body);
-        let call = Call { id: &self.ids.next(), head: &head, peer, received: &received, trail: Trail::default() };
+        let id = self.ids.next();
+        let call = Call::new(&id, &head, peer, &received);
         let response = self.answer(service, &call).await;
         let headers = response.headers().iter();
         let headers = headers.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec().into())).collect();

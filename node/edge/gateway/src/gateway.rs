@@ -3,7 +3,6 @@
 use crate::{
     admin::Administrator,
     admission::{Budget, Reservation},
-    audit::Trail,
     authentication::Authenticator,
     authorization::{Peer, PolicyCache},
     body::RequestBody,
@@ -156,13 +155,8 @@ impl Gateway {
         let outcome = self.admit(RequestBody::new(body, Reservation::empty(&self.bodies)), None);
         let received_at = self.environment.clock.elapsed();
         let received = ReceivedRequest { received_at, is_read_whole: true, outcome };
-        let call = Call {
-            id: &self.ids.next(),
-            head: &head,
-            peer: Peer::default(),
-            received: &received,
-            trail: Trail::default(),
-        };
+        let id = self.ids.next();
+        let call = Call::new(&id, &head, Peer::default(), &received);
         let service = DynamoDb { operation: Some(operation), ..DynamoDb::default() };
         let response = self.answer(service, &call).await;
         (response.status().as_u16(), response.body().pieces().flatten().copied().collect())

@@ -77,6 +77,10 @@ pub(crate) struct Call<'c> {
 }
 
 impl<'c> Call<'c> {
+    pub fn new(id: &'c RequestId, head: &'c request::Parts, peer: Peer, received: &'c ReceivedRequest) -> Call<'c> {
+        Call { id, head, peer, received, trail: Trail::default() }
+    }
+
     /// The request with its body, or why it was refused.
     pub fn admitted(&self) -> Result<&'c AdmittedRequest, ApiError> {
         self.received.outcome.as_ref().map_err(ApiError::clone)
@@ -158,9 +162,7 @@ impl Gateway {
         if let Ok(admitted) = &received.outcome {
             self.check_trace(&mut head.headers, admitted.caller.as_ref());
         }
-        let mut response = self
-            .answer(service, &Call { id: &id, head, peer: client.peer, received: &received, trail: Trail::default() })
-            .await;
+        let mut response = self.answer(service, &Call::new(&id, head, client.peer, &received)).await;
         // The rest of the body would be taken for the next request.
         if !received.is_read_whole && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -181,7 +183,7 @@ impl Gateway {
     /// Refuses a request that is for no service, in DynamoDB's format.
     pub(crate) fn refuse(&self, head: &request::Parts, peer: Peer, error: ApiError) -> Response<ReplyBody> {
         let (id, received) = (self.ids.next(), self.refused_unread(error.clone()));
-        let call = Call { id: &id, head, peer, received: &received, trail: Trail::default() };
+        let call = Call::new(&id, head, peer, &received);
         self.complete(&DynamoDb::default(), &call, Audited::begin(self, &call, DynamoDb::NAME, None), Err(error))
     }
 

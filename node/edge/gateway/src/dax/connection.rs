@@ -3,7 +3,7 @@
 use super::{SERVICE, requests};
 use crate::{
     admission::{Reservation, shed},
-    audit::{Audited, Trail},
+    audit::Audited,
     body::{BODY_BYTES_MAX, RequestBody},
     gateway::Gateway,
     receive::ReceivedRequest,
@@ -227,8 +227,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         let outcome = caller.and_then(|caller| gateway.admit(body, caller));
         let received = ReceivedRequest { received_at, is_read_whole: true, outcome };
         let id = gateway.ids.next();
-        let call =
-            Call { id: &id, head: &self.head, peer: self.client.peer, received: &received, trail: Trail::default() };
+        let call = Call::new(&id, &self.head, self.client.peer, &received);
         let mut audited = Audited::begin(gateway, &call, SERVICE, Some(method.name().into()));
         let reply = match audited.wait_for_room().await {
             Ok(()) => asked.answer(gateway, &call, arguments).await,
