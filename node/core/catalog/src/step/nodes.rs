@@ -3,6 +3,7 @@
 use crate::{
     Catalog, CatalogRefusal, ClusterIdentity, FIRST_NODE, FIRST_REPLICA, JOIN_TOKENS_MAX, JoinToken, JoinTokenHash,
     Member, NODES_MAX, NodeDescription, NodeInfo, NodeState, Outcome, PartitionDescription, Role, Stamp, TokenRange,
+    decommission,
 };
 use stator_item::{NodeId, PartitionId, TableId};
 use std::sync::Arc;
@@ -95,14 +96,13 @@ impl Catalog {
 
     pub(super) fn remove_node(&mut self, id: NodeId) -> Result<Outcome, CatalogRefusal> {
         let (joined_count, alone) = (self.joined_nodes().count(), self.partition_with_only_voter(id));
-        let node = self.nodes.get_mut(&id).ok_or(CatalogRefusal::NoSuchNode(id))?;
+        let node = self.node(id).ok_or(CatalogRefusal::NoSuchNode(id))?;
         match (node.state, alone) {
             (NodeState::Removed, _) => Ok(Outcome::Unchanged),
             (NodeState::Joined, _) if joined_count == 1 => Err(CatalogRefusal::LastNode(id)),
             (NodeState::Joined, Some(partition)) => Err(CatalogRefusal::OnlyVoter { node: id, partition }),
             (NodeState::Joined, None) => {
-                node.state = NodeState::Removed;
-                self.raise_format();
+                decommission::remove(self, id);
                 Ok(Outcome::Done)
             }
         }
