@@ -46,11 +46,14 @@ async fn remove_all(host: &Host) -> Result<(), ConsensusError> {
         }
     }
     let known = known_replicas(&catalog, host);
-    for replica in replicas.into_iter().filter(|replica| !known.contains(replica)) {
-        tracing::info!(%replica, "removing the log of a replica that is gone");
+    let gone: Vec<ReplicaId> = replicas.into_iter().filter(|replica| !known.contains(replica)).collect();
+    if !gone.is_empty() {
         host.last_removal.note(&catalog)?;
         let rows = host.parts.rows.clone();
         host.parts.environment.on_disk("flush the rows", move || rows.flush()).await?;
+    }
+    for replica in gone {
+        tracing::info!(%replica, "removing the log of a replica that is gone");
         host.parts.groups.remove(replica).await?;
     }
     Ok(())
