@@ -343,18 +343,16 @@ async fn start_node(
     let mut failure = opened.failure.subscribe();
     let (show, shown) = oneshot::channel();
     let answering = async { waiting.answer(shown.await.ok()?, audit).await.err() };
-    tokio::select! {
-            biased;
-            reason = failed(&mut failure) => Err(ServerError::Stopped(reason)),
-            reason = network.outcast() => Err(ServerError::Stopped(reason)),
-            node = Node::start(parts, &mut opened.registry, |node| drop(show.send(node.clone()))) => {
-     let node = node?;
-     // From here on the wall clock is the cluster's.
-     opened.environment = node.environment().clone();
-     Ok(node)
-    }
-            Some(error) = answering => Err(error),
-        }
+    let node = tokio::select! {
+        biased;
+        reason = failed(&mut failure) => Err(ServerError::Stopped(reason)),
+        reason = network.outcast() => Err(ServerError::Stopped(reason)),
+        node = Node::start(parts, &mut opened.registry, |node| drop(show.send(node.clone()))) => Ok(node?),
+        Some(error) = answering => Err(error),
+    }?;
+    // From here on the wall clock is the cluster's.
+    opened.environment = node.environment().clone();
+    Ok(node)
 }
 
 async fn flush_often(rows: Arc<RocksRows>, failure: Arc<watch::Sender<Option<String>>>) {
