@@ -127,8 +127,9 @@ def test_an_on_demand_table_is_held_to_its_maximum(strict):
     most = {"MaxReadRequestUnits": 1_000, "MaxWriteRequestUnits": 1}
     table = create(strict, BillingMode="PAY_PER_REQUEST", ProvisionedThroughput=None, OnDemandThroughput=most)
     put(strict, table, "a")
+    # The same item: the table has four partitions, and a node that leads another one has units of its own.
     with refused("ThrottlingException", "maximum OnDemandThroughput") as why:
-        put(strict, table, "b")
+        put(strict, table, "a")
     assert reasons(why) == [("TableWriteMaxOnDemandThroughputExceeded", arn(table))]
 
 
