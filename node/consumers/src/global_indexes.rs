@@ -1,5 +1,5 @@
 //! Brings changes of tables to their global indexes: for each partition that this node leads, and each index that it feeds, a session.
-//! [`stator_partition::global_index::Session`] decides which partition of the index gets which changes; this module has tasks and I/O.
+//! [`stator_partition::global_indexes::Session`] decides which partition of the index gets which changes; this module has tasks and I/O.
 
 mod carrier;
 
