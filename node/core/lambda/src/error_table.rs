@@ -73,6 +73,9 @@ pub enum LambdaError {
     /// Nothing was done, or it is not known whether something was.
     #[error("{0}")]
     Service(String),
+    /// The node stops, and has ended the invocation or not begun it. That is no fault of the function.
+    #[error("{0}")]
+    Stopping(String),
 }
 
 impl LambdaError {
@@ -168,7 +171,7 @@ impl Wire {
             LambdaError::RecursiveInvocation(text) => Wire::new(400, "RecursiveInvocationException", text),
             LambdaError::InvalidRuntime(text) => Wire::new(502, "InvalidRuntimeException", text),
             LambdaError::InvalidZipFile(text) => Wire::new(502, "InvalidZipFileException", text),
-            LambdaError::Service(text) => Wire::new(500, "ServiceException", text),
+            LambdaError::Service(text) | LambdaError::Stopping(text) => Wire::new(500, "ServiceException", text),
         }
     }
 

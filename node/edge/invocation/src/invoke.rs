@@ -201,8 +201,8 @@ fn not_run(error: RunError) -> LambdaError {
         | RunError::Credentials(_)
         | RunError::DeadlineExceeded
         | RunError::Sandbox(_)
-        | RunError::Start(_)
-        | RunError::Closed => LambdaError::Service(text),
+        | RunError::Start(_) => LambdaError::Service(text),
+        RunError::Closed => LambdaError::Stopping(text),
     }
 }
 

@@ -10,7 +10,7 @@ use stator_api::arn::Owner;
 use stator_catalog::{CatalogRefusal, Change, FunctionRefusal, MappingChange, Outcome};
 use stator_cluster::{ChangeError, Deadline};
 use stator_environment::BoxFuture;
-use stator_functions::{Outcome as Ended, RunError};
+use stator_functions::Outcome as Ended;
 use stator_lambda::{
     FunctionReference, HttpRequest, LambdaError, Operation, Reply, lineage,
     operation::{
@@ -94,7 +94,7 @@ fn not_called(error: LambdaError) -> InvokeError {
         LambdaError::TooManyRequests(_) => InvokeError::Throttled,
         LambdaError::RecursiveInvocation(_) => InvokeError::Looped,
         LambdaError::Refused(FunctionRefusal::NoSuchFunction { .. }) => InvokeError::NoSuchFunction,
-        LambdaError::Service(text) if text == RunError::Closed.to_string() => InvokeError::Stopping,
+        LambdaError::Stopping(_) => InvokeError::Stopping,
         other => InvokeError::Unavailable(other.to_string()),
     }
 }
