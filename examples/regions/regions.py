@@ -15,7 +15,7 @@ class Region:
     """A cluster of one node. The line is how the other region reaches it."""
 
     def __init__(self, name, folder):
-        folder.mkdir()
+        folder.mkdir(exist_ok=True)
         (port,) = clusters.free_ports(1)
         self.name, self.address = name, f"{HERE}:{port}"
         self.cluster = clusters.started_nodes(folder, 1, "--region", name, "--peer-advertise", self.address)
@@ -41,22 +41,31 @@ class Region:
 
 
 @contextlib.contextmanager
-def linked(folder):
+def started(folder):
     """Starts both regions, and ends them."""
     regions = []
     try:
         for name in NAMES:
             regions.append(Region(name, folder / name))
             clusters.start(regions[-1].cluster)
-        home, away = regions
-        home.command("add", away.address, STATOR_REGION_SECRET=away.command("secret"))
-        for region, other in ((home, away), (away, home)):
-            way = f"the way from {region.name} to {other.name} over the line"
-            clusters.wait_until(lambda: region.contacts() == [other.address], what=way)
         yield regions
     finally:
         for region in regions:
             region.cluster.kill()
+
+
+def link(home, away):
+    home.command("add", away.address, STATOR_REGION_SECRET=away.command("secret"))
+    for region, other in ((home, away), (away, home)):
+        way = f"the way from {region.name} to {other.name} over the line"
+        clusters.wait_until(lambda: region.contacts()[:1] == [other.address], what=way)
+
+
+@contextlib.contextmanager
+def linked(folder):
+    with started(folder) as regions:
+        link(*regions)
+        yield regions
 
 
 def make_table(home, away):

@@ -1,11 +1,11 @@
-"""Makes a data directory as the program of today writes it, and notes what clients find in it. By hand, before a format changes:
+"""Makes data directories as the program of today writes them, and notes what clients find in them. By hand, before a format changes:
 
     export STATOR_BINARY=target/debug/stator PYTHON=$(setup/python)/bin/python
     unshare --map-root-user --uts sh -c 'hostname localhost && $PYTHON tests/data/make.py'
 
-It writes `format-N.tar.xz` beside itself, N being the cluster's format; tests/python/test_formats.py starts a node on each. RocksDB
-notes the machine's name in its files, hence `unshare`. The keys and certificates in there are made for this test alone and good for
-nothing else.
+It writes `format-N.tar.xz` (one node) and `regions-N.tar.xz` (two linked ones) beside itself, N being the cluster's format;
+tests/python/test_formats.py starts nodes on each. RocksDB notes the machine's name in its files, hence `unshare`. The keys and
+certificates in there are made for this test alone and good for nothing else.
 """
 
 import datetime
@@ -23,13 +23,13 @@ sys.path.insert(0, str(HERE.parent / "python"))
 
 import cluster as clusters 
 from conftest import create_table 
-from test_formats import FOUND, answer, plain 
+from test_formats import FOUND, answer, plain, regions, values, write 
 from test_functions import ECHO, ROLE, lambda_client, zipped 
 from test_streams import everything, streams_client, summary 
 
 # Made anew by each start, or of no use to it.
 LEFT_OUT = re.compile(
-    r"node-0\.log|node-0/(lock|admin\..*|functions/(root|runtime|scratch)|raft-log/prepared|rows/(LO[GC].*|OPTIONS.*))"
+    r"(.*/)?node-0\.log|(.*/)?node-0/(lock|admin\..*|functions/(root|runtime|scratch)|raft-log/prepared|rows/(LO[GC].*|OPTIONS.*))"
 )
 # They change by themselves, or from release to release.
 UNSTEADY = {"ResponseMetadata", "ItemCount", "TableSizeBytes", "IndexSizeBytes", "NumberOfDecreasesToday"}
@@ -153,8 +153,8 @@ def pack(folder, archive):
             packed.add(path, path.name, filter=kept)
 
 
-def main():
-    assert socket.gethostname() == "localhost", "the machine's name would stand in the data: see above"
+def one_node():
+    """Returns the cluster's format."""
     with tempfile.TemporaryDirectory() as folder:
         folder = Path(folder)
         cluster = clusters.start(clusters.started_nodes(folder, 1))
@@ -166,13 +166,37 @@ def main():
             streams = streams_client(cluster)
             (stream,) = streams.list_streams()["Streams"]
             found["records"] = [summary(record) for record in everything(streams, stream["StreamArn"])]
-            number = node.status()["format"]
+            number = node.ask("status")["format"]
             node.stop()
         finally:
             cluster.kill()
         (folder / FOUND).write_text(json.dumps(plain(found)))
         pack(folder, HERE / f"format-{number}.tar.xz")
+    return number
+
+
+def two_regions(number):
+    """A global table with items that both regions have, and with writes and deletes that wait for the other region."""
+    with tempfile.TemporaryDirectory() as folder:
+        folder = Path(folder)
+        with regions.linked(folder) as (home, away):
+            regions.make_table(home, away)
+            shared = {"stays": 1, "deleted at home": 1, "written in both": 1}
+            write(home, shared)
+            clusters.wait_until(lambda: values(away) == shared, what="the items in the other region")
+            for region in (home, away):
+                region.line.cut()
+            write(away, {"deleted at home": 2, "written away": 2})
+            write(home, {"deleted at home": None, "written at home": 3, "written in both": 3})
+            write(away, {"written in both": 4})
+            merged = {"stays": 1, "written away": 2, "written at home": 3, "written in both": 4}
+            found = {"apart": [values(home), values(away)], "merged": merged}
+            for region in (home, away):
+                region.node.stop()
+        (folder / FOUND).write_text(json.dumps(found))
+        pack(folder, HERE / f"regions-{number}.tar.xz")
 
 
 if __name__ == "__main__":
-    main()
+    assert socket.gethostname() == "localhost", "the machine's name would stand in the data: see above"
+    two_regions(one_node())

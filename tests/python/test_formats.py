@@ -4,6 +4,7 @@ import base64
 import json
 import random
 import socket
+import sys
 import tarfile
 import threading
 from pathlib import Path
@@ -18,6 +19,9 @@ from test_check import checked
 from test_functions import lambda_client
 from test_streams import everything, streams_client, summary
 from test_three_nodes import voters_everywhere
+
+sys.path.append(str(Path(__file__).parents[2] / "examples" / "regions"))
+import regions  # noqa: E402
 
 ARCHIVES = Path(__file__).parent.parent / "data"
 FOUND = "found.json"
@@ -51,11 +55,20 @@ def asked_for(told, expected):
     return told
 
 
-@pytest.mark.parametrize("archive", sorted(ARCHIVES.glob("*.tar.xz")), ids=lambda archive: archive.name.split(".")[0])
+def archives(kind):
+    return [archive.name.removesuffix(".tar.xz") for archive in sorted(ARCHIVES.glob(f"{kind}-*.tar.xz"))]
+
+
+def unpack(archive, folder):
+    """Returns what clients found in it."""
+    with tarfile.open(ARCHIVES / f"{archive}.tar.xz") as packed:
+        packed.extractall(folder, filter="data")
+    return json.loads((folder / FOUND).read_text())
+
+
+@pytest.mark.parametrize("archive", archives("format"))
 def test_a_node_reads_the_data_of_a_former_release(tmp_path, archive):
-    with tarfile.open(archive) as packed:
-        packed.extractall(tmp_path, filter="data")
-    found = json.loads((tmp_path / FOUND).read_text())
+    found = unpack(archive, tmp_path)
     cluster = clusters.started_nodes(tmp_path, 1)
     (node,) = cluster.nodes
     # This reads all records of the stream: clients may get only those of the last day.
@@ -86,6 +99,36 @@ def can_be_written_to(cluster, found):
     *former, last = plain([summary(record) for record in everything(streams, stream["StreamArn"])])
     assert last == ["INSERT", key, None, item]
     assert former == found["records"][len(found["records"]) - len(former) :]
+
+
+def write(region, written):
+    """Gives items of the global table these values; None deletes one."""
+    for name, value in written.items():
+        key = {"writer": {"S": name}, "number": {"N": "0"}}
+        if value is None:
+            region.client().delete_item(TableName=regions.TABLE, Key=key)
+        else:
+            region.client().put_item(TableName=regions.TABLE, Item=key | {"value": {"N": str(value)}})
+
+
+def values(region):
+    items = region.client().scan(TableName=regions.TABLE, ConsistentRead=True)["Items"]
+    return {item["writer"]["S"]: int(item["value"]["N"]) for item in items}
+
+
+@pytest.mark.parametrize("archive", archives("regions"))
+def test_regions_exchange_what_a_former_release_has_left_unsent(tmp_path, archive):
+    found = unpack(archive, tmp_path)
+    with regions.started(tmp_path) as (home, away):
+        assert [values(home), values(away)] == found["apart"]
+        # Both have other ports than they had.
+        regions.link(home, away)
+        write(away, {"stays": 5})
+        merged = found["merged"] | {"stays": 5}
+        wait_until(lambda: values(home) == values(away) == merged, what="the same items in both regions")
+        for region in (home, away):
+            region.node.stop()
+            checked(region.node)
 
 
 class Client(threading.Thread):
