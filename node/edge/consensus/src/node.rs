@@ -16,6 +16,11 @@ use std::{
 };
 use tokio::sync::watch;
 
+/// Beside other writes, pieces of snapshots are under way for one in so many parts of the time.
+const SNAPSHOT_TIME_SHARE: u32 = 8;
+/// They go at least this often all the same, so that a slow link is not made slower still.
+const YIELD_MAX: Duration = Duration::from_millis(250);
+
 pub(crate) struct Node {
     pub(crate) settings: Settings,
     pub(crate) id: NodeId,
@@ -109,10 +114,14 @@ impl Node {
         });
     }
 
-    /// Waits before a piece of `bytes` is sent, so that all snapshots together stay below their rate.
-    pub(crate) async fn pace(&self, bytes: usize) {
+    /// Waits before a piece of `bytes` is sent, so that all snapshots together stay below their rate. While the node has other writes they
+    /// also yield to those: the longer the piece before `took`, the busier are the disks, processors and links that both need.
+    pub(crate) async fn pace(&self, bytes: usize, took: Duration) {
         let rate = self.settings.snapshot_bytes_per_second.max(1);
-        let cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
+        let mut cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
+        if self.unsynced.was_written_within(YIELD_MAX) {
+            cost = cost.max((took * SNAPSHOT_TIME_SHARE).min(YIELD_MAX));
+        }
         let wait = {
             let now = self.now();
             let mut next = self.next_piece_at.lock();

@@ -21,6 +21,8 @@ struct Waiting {
     /// When each write began, the oldest first: the log completes them in their order.
     begun: VecDeque<Duration>,
     bytes: usize,
+    /// When the last write began, also if it is complete.
+    last: Option<Duration>,
 }
 
 impl Unsynced {
@@ -35,7 +37,9 @@ impl Unsynced {
             return done;
         }
         let mut waiting = self.waiting.lock();
-        waiting.begun.push_back(self.clock.elapsed());
+        let now = self.clock.elapsed();
+        waiting.begun.push_back(now);
+        waiting.last = Some(now);
         waiting.bytes += bytes;
         let unsynced = self.clone();
         Box::new(move |result| {
@@ -53,6 +57,10 @@ impl Unsynced {
 
     pub(crate) fn has_waited(&self, time: Duration) -> bool {
         self.waiting.lock().begun.front().is_some_and(|oldest| self.clock.elapsed() >= *oldest + time)
+    }
+
+    pub(crate) fn was_written_within(&self, time: Duration) -> bool {
+        self.waiting.lock().last.is_some_and(|last| self.clock.elapsed() < last + time)
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -79,6 +79,7 @@ impl Sender<'_> {
         let mut place = Place::First(SnapshotHead { position: last, membership: applied.membership });
         let mut cursor: Option<Bytes> = None;
         let mut takes_entries = !stator_mutants::is(Mutant::PurgeUnderSnapshot);
+        let mut took = Duration::ZERO;
         for number in 0.. {
             self.note(last, false);
             // An empty piece ends the snapshot, after the log. So the receiver has again all entries that it once acknowledged.
@@ -86,15 +87,19 @@ impl Sender<'_> {
             if number > 0 && takes_entries {
                 takes_entries = self.send_entries(&mut last, if is_end { 1 } else { ENTRIES_MIN }).await?;
             }
+            let begun = node.now();
             let (source, from, bytes_max) = (source.clone(), cursor.take(), node.settings.snapshot_piece_bytes);
             let read = move || if is_end { Ok((source.empty_piece(), None)) } else { source.chunk(from, bytes_max) };
             let read = node.environment.blocking(read).await.ok_or_else(|| unreachable("this node is closing"))?;
             let (piece, next) = read.map_err(disk)?;
-            node.pace(piece.len()).await;
+            let reading = node.now() - begun;
+            node.pace(piece.len(), took).await;
+            let begun = node.now();
             node.metrics.snapshot_sent_bytes.inc_by(piece.len() as u64);
             let place = std::mem::replace(&mut place, Place::Middle);
             let request = self.request(SnapshotBody::Piece { transfer: self.transfer, number, place });
             let answer = self.call(encode_piece(&request, is_end, &piece)).await.map_err(unreachable)?;
+            took = reading + (node.now() - begun);
             match (decode(&answer).map_err(unreachable)?, is_end) {
                 (SnapshotResponse::HigherVote(higher), _) => return Ok(higher),
                 (SnapshotResponse::Has, true) => break,
