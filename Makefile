@@ -9,7 +9,7 @@ PYTEST ?= -q -n 4 --dist worksteal
 
 # Programs of development builds are named by --bin, not -p: cargo then chooses the same features everywhere, and builds each library once.
 
-.PHONY: run regions chaos test trim check counts test-rust test-mutants test-python test-clients test-wasm packages build-packages fix fuzz release help
+.PHONY: run regions chaos soak test trim check counts test-rust test-mutants test-python test-clients test-wasm packages build-packages fix fuzz release help
 
 run: build-packages ## One node on 127.0.0.1:8000 for development. ARGS="--listen 127.0.0.1:9000 --ephemeral" and the like are passed on.
 	cargo run --bin stator -- dev $(ARGS)
@@ -24,6 +24,13 @@ chaos: packages ## Breaks three nodes for two minutes and judges what clients sa
 	cargo build --quiet --bin stator --bin stator-chaos
 	$(CARGO_TARGET_DIR)/debug/stator-chaos run --workload register,counter --faults kill,kill-leader,cut,cut-leader --duration 2m \
 		--report chaos-report.html --history chaos-history.jsonl $(ARGS)
+
+# By default from a seed that no earlier soak has had. Memory that is kept for the next run saves a tenth of the time.
+soak: FIRST ?= $(shell date +%s)000
+soak: SEEDS ?= 100000
+soak: ## Seeds of the simulation for hours, optimised; soak/ gets the record, and each find with the fewest faults that show it. SEEDS=1000 FIRST=1
+	cargo build --quiet --profile soak -p stator-simulation
+	MIMALLOC_PURGE_DELAY=-1 $(CARGO_TARGET_DIR)/soak/stator-sim --soak soak --first $(FIRST) --seeds $(SEEDS) --seconds 15 $(ARGS)
 
 test: packages trim check test-rust test-mutants test-python test-clients ## Everything that CI runs.
 

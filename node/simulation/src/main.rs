@@ -1,16 +1,16 @@
 //! `stator-sim`: runs seeds, and replays one.
 
-use clap::{Parser, ValueEnum};
+use clap::Parser;
 use parking_lot::Mutex;
 use stator_simulation::{
     faults::Kind,
     run::{Outcome, RunSettings, run},
     schedules::ALL,
-    shrink::shrink,
+    soak::{Record, describe, smallest},
 };
 use std::{
     ops::Range,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::ExitCode,
     sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
@@ -19,6 +19,9 @@ use std::{
 /// A simulation makes and drops tasks, messages and timers, and little else.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// A soak ends after so many seeds have failed: more of them would show the same.
+const SOAK_FINDS_MAX: usize = 50;
 
 /// Runs whole clusters on simulated time, broken as the seed says, and checks that they keep their promises.
 #[derive(Parser)]
@@ -39,6 +42,9 @@ struct Arguments {
     /// Runs seeds until it is stopped or one fails.
     #[arg(long)]
     forever: bool,
+    /// Goes on after seeds that fail, and keeps each in this folder with the fewest faults that show it, beside the record of all runs.
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["seed", "schedules"])]
+    soak: Option<PathBuf>,
     /// With --seed: writes the trace to this file.
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
@@ -55,7 +61,7 @@ struct Arguments {
     #[arg(long, value_delimiter = ',', value_enum)]
     kinds: Vec<Kind>,
     /// Only these of the seed's faults happen, by their numbers.
-    #[arg(long, value_delimiter = ',', requires = "seed")]
+    #[arg(long, num_args = 0.., value_delimiter = ',', requires = "seed")]
     faults: Option<Vec<usize>>,
     /// What the nodes log, to standard error; for example debug, or warn,stator_consensus=trace.
     #[arg(long)]
@@ -86,7 +92,6 @@ fn main() -> ExitCode {
         keep_lines: arguments.trace.is_some(),
         ..RunSettings::default()
     };
-    let begun = Instant::now();
     // A panic of a node is a finding, told with the others.
     std::panic::set_hook(Box::new(|_| {}));
     let jobs = arguments.jobs.or_else(|| std::thread::available_parallelism().ok().map(usize::from)).unwrap_or(1);
@@ -98,16 +103,9 @@ fn main() -> ExitCode {
         let seeds = arguments.first..arguments.first.saturating_add(arguments.seeds.unwrap_or(3));
         return play_all(names, &seeds.collect::<Vec<_>>(), jobs);
     }
-    let (total, failed) = run_all(batches(&arguments, &settings), jobs);
-    if let Some((outcome, settings)) = failed {
-        report(outcome, &settings, &arguments);
-        return ExitCode::FAILURE;
-    }
-    if let Some(outcome) = &total.last {
-        write_trace(&arguments, outcome);
-    }
-    total.print(begun.elapsed());
-    ExitCode::SUCCESS
+    let record = run_all(batches(&arguments, &settings), jobs, &arguments);
+    println!("{record}");
+    if record.finds.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Seeds, and what their runs are made of beside them.
@@ -129,27 +127,49 @@ fn batches(arguments: &Arguments, settings: &RunSettings) -> Vec<Batch> {
     batches
 }
 
-/// Runs until all have passed or one has failed. Each run has a runtime of its own, so they do not touch one another.
-fn run_all(batches: Vec<Batch>, jobs: usize) -> (Total, Option<(Outcome, RunSettings)>) {
+/// Runs until all have passed or one has failed; a soak goes on then. Each run has a runtime of its own, so they do not touch one another.
+fn run_all(batches: Vec<Batch>, jobs: usize, arguments: &Arguments) -> Record {
     let runs = batches.into_iter().flat_map(|(seeds, settings)| seeds.map(move |seed| (seed, settings.clone())));
-    let (runs, total, failed) = (Mutex::new(runs), Mutex::new(Total::default()), Mutex::new(None));
-    std::thread::scope(|scope| {
-        for _ in 0..jobs.max(1) {
-            scope.spawn(|| {
-                while failed.lock().is_none() {
-                    let next = runs.lock().next();
-                    let Some((seed, settings)) = next else { return };
-                    let outcome = run(seed, &settings);
-                    if outcome.violations.is_empty() {
-                        total.lock().add(outcome);
-                    } else {
-                        failed.lock().get_or_insert((outcome, settings));
-                    }
-                }
-            });
+    let (runs, record, begun) = (Mutex::new(runs), Mutex::new(Record::default()), Instant::now());
+    let next = || {
+        let finds_max = if arguments.soak.is_some() { SOAK_FINDS_MAX } else { 1 };
+        let goes_on = record.lock().finds.len() < finds_max;
+        goes_on.then(|| runs.lock().next())?
+    };
+    let work = || {
+        while let Some((seed, settings)) = next() {
+            let outcome = run(seed, &settings);
+            let mut so_far = record.lock();
+            so_far.add(&outcome);
+            so_far.took = begun.elapsed();
+            if let Some(folder) = &arguments.soak {
+                write(&folder.join("record.txt"), &so_far.to_string());
+            }
+            drop(so_far);
+            match outcome.violations.is_empty() {
+                true => write_trace(arguments, &outcome),
+                false => report(outcome, &settings, arguments),
+            }
         }
-    });
-    (total.into_inner(), failed.into_inner())
+    };
+    std::thread::scope(|scope| (0..jobs.max(1)).for_each(|_| drop(scope.spawn(work))));
+    record.into_inner()
+}
+
+/// Tells what failed, which of the faults matter, and how to see it again.
+fn report(outcome: Outcome, settings: &RunSettings, arguments: &Arguments) {
+    let described = describe(&outcome, settings);
+    println!("{described}");
+    if settings.only_faults.is_some() {
+        return write_trace(arguments, &outcome);
+    }
+    println!("looking for the faults that matter ...");
+    let (shrunk, outcome) = smallest(outcome, settings);
+    println!("{shrunk}");
+    write_trace(arguments, &outcome);
+    if let Some(folder) = &arguments.soak {
+        write(&folder.join(format!("seed-{}.txt", outcome.seed)), &format!("{described}\n{shrunk}"));
+    }
 }
 
 /// Plays schedules, and tells how often the moment of each came about.
@@ -209,10 +229,15 @@ fn hunt_all(names: &[String], jobs: usize) -> ExitCode {
 }
 
 fn write_trace(arguments: &Arguments, outcome: &Outcome) {
-    if let Some(file) = &arguments.trace
-        && let Err(error) = std::fs::write(file, outcome.lines.join("\n") + "\n")
-    {
-        eprintln!("the trace cannot be written to {}: {error}", file.display());
+    if let Some(file) = &arguments.trace {
+        write(file, &outcome.lines.join("\n"));
+    }
+}
+
+fn write(file: &Path, text: &str) {
+    let folder = file.parent().map_or(Ok(()), std::fs::create_dir_all);
+    if let Err(error) = folder.and_then(|()| std::fs::write(file, format!("{text}\n"))) {
+        eprintln!("{} cannot be written: {error}", file.display());
     }
 }
 
@@ -233,76 +258,4 @@ fn schedule_names() -> clap::builder::PossibleValuesParser {
 
 fn named(workloads: &[String]) -> Vec<&'static str> {
     known().filter(|name| workloads.iter().any(|given| given == name)).collect()
-}
-
-fn kind_names(kinds: &[Kind]) -> String {
-    let names = kinds.iter().filter_map(Kind::to_possible_value).map(|kind| kind.get_name().to_owned());
-    names.collect::<Vec<_>>().join(",")
-}
-
-/// Tells what failed, which of the faults matter, and how to see it again.
-fn report(outcome: Outcome, settings: &RunSettings, arguments: &Arguments) {
-    println!("seed {} FAILED, with workloads {}", outcome.seed, outcome.workloads.join(", "));
-    for violation in &outcome.violations {
-        println!("{violation}");
-    }
-    let mut again = format!("stator-sim --seed {} --seconds {}", outcome.seed, settings.torment.as_secs());
-    if let Some(nodes) = settings.nodes_count {
-        again += &format!(" --nodes {nodes}");
-    }
-    if !settings.workloads.is_empty() {
-        again += &format!(" --workloads {}", settings.workloads.join(","));
-    }
-    if !arguments.kinds.is_empty() {
-        again += &format!(" --kinds {}", kind_names(&arguments.kinds));
-    }
-    println!("again: {again} --trace trace.txt");
-    if settings.only_faults.is_some() {
-        return write_trace(arguments, &outcome);
-    }
-    println!("looking for the faults that matter ...");
-    let (left, smallest) = shrink(outcome, &RunSettings { keep_lines: true, ..settings.clone() });
-    let numbers: Vec<String> = left.iter().map(usize::to_string).collect();
-    println!("it fails with {} faults as well: {again} --faults {}", left.len(), numbers.join(","));
-    for (number, fault) in numbers.iter().zip(&smallest.faults) {
-        println!("  {number}: {fault}");
-    }
-    for violation in &smallest.violations {
-        println!("{violation}");
-    }
-    write_trace(arguments, &smallest);
-}
-
-#[derive(Default)]
-struct Total {
-    runs: u64,
-    succeeded: u64,
-    failed: u64,
-    unknown: u64,
-    simulated: Duration,
-    last: Option<Outcome>,
-}
-
-impl Total {
-    fn add(&mut self, outcome: Outcome) {
-        self.runs += 1;
-        self.succeeded += outcome.counts.succeeded;
-        self.failed += outcome.counts.failed;
-        self.unknown += outcome.counts.unknown;
-        self.simulated += outcome.simulated;
-        self.last = Some(outcome);
-    }
-
-    fn print(&self, took: Duration) {
-        let speed = self.simulated.as_secs_f64() / took.as_secs_f64().max(0.001);
-        println!(
-            "{} seeds passed: {} operations succeeded, {} failed, {} unknown; {:.0} simulated seconds in {:.1} s ({speed:.0} a second)",
-            self.runs,
-            self.succeeded,
-            self.failed,
-            self.unknown,
-            self.simulated.as_secs_f64(),
-            took.as_secs_f64(),
-        );
-    }
 }

@@ -70,9 +70,8 @@ pub struct Outcome {
     pub counts: Counts,
     /// What was measured, by workload and name.
     pub figures: BTreeMap<String, f64>,
-    /// Hash of all events and their number: the same in every run of the seed.
-    pub fingerprint: (u64, u64),
     pub simulated: Duration,
+    /// All events, if they were kept: the same in every run of the seed.
     pub lines: Vec<String>,
 }
 
@@ -141,9 +140,9 @@ async fn unfold(seed: u64, settings: &RunSettings) -> Outcome {
         violations.push("no operation succeeded: nothing is known".to_owned());
     }
     cluster.dissolve();
-    let (fingerprint, simulated, lines) = (world.fingerprint(), world.now(), world.lines());
+    let (simulated, lines) = (world.now(), world.lines());
     let Mix { workloads, faults, .. } = mix;
-    Outcome { seed, violations, workloads, faults, counts, figures, fingerprint, simulated, lines }
+    Outcome { seed, violations, workloads, faults, counts, figures, simulated, lines }
 }
 
 /// Judges a workload's history.

@@ -95,6 +95,8 @@ struct Mortal {
     number: u64,
     /// `None` once it has ended or its node has.
     inner: Option<BoxFuture<'static, ()>>,
+    /// Whether its life has its waker. That of a task of Tokio never changes.
+    is_known: bool,
 }
 
 impl Future for Mortal {
@@ -122,7 +124,9 @@ impl Future for Mortal {
                 }
             }
         }
-        self.life.tasks.lock().insert(self.number, context.waker().clone());
+        if !std::mem::replace(&mut self.is_known, true) {
+            self.life.tasks.lock().insert(self.number, context.waker().clone());
+        }
         Poll::Pending
     }
 }
@@ -151,7 +155,7 @@ impl Tasks for NodeTasks {
             *begun += 1;
             *begun
         };
-        Task::new(tokio::spawn(Mortal { life: self.life.clone(), number, inner: Some(future) }))
+        Task::new(tokio::spawn(Mortal { life: self.life.clone(), number, inner: Some(future), is_known: false }))
     }
 
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {

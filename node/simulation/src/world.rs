@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use stator_environment::{Clock, Environment, Random};
 use stator_item::NodeId;
 use stator_workloads::Delivery;
-use std::{collections::BTreeMap, hash::Hasher, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
@@ -47,18 +47,11 @@ impl Dice {
     }
 }
 
-/// What happened, as a running hash and, if asked for, as text.
-#[derive(Default)]
-pub struct Trace {
-    hash: crate::trace_hash::Fnv,
-    pub events: u64,
-    lines: Option<Vec<String>>,
-}
-
 pub struct World {
     started: Instant,
     dice: Mutex<Dice>,
-    trace: Mutex<Trace>,
+    /// What happened, if somebody has asked for it.
+    trace: Option<Mutex<Vec<String>>>,
     lives: Mutex<BTreeMap<NodeId, Arc<Life>>>,
     every_life: Mutex<Vec<(NodeId, Arc<Life>)>>,
     notes: Mutex<Notes>,
@@ -67,11 +60,10 @@ pub struct World {
 impl World {
     /// A world that unfolds from `seed`. Must be made inside the simulation's runtime.
     pub fn new(seed: u64, keep_lines: bool) -> Arc<World> {
-        let trace = Trace { lines: keep_lines.then(Vec::new), ..Trace::default() };
         Arc::new(World {
             started: Instant::now(),
             dice: Mutex::new(Dice::new(seed)),
-            trace: Mutex::new(trace),
+            trace: keep_lines.then(Mutex::default),
             lives: Mutex::new(BTreeMap::new()),
             every_life: Mutex::default(),
             notes: Mutex::default(),
@@ -90,14 +82,9 @@ impl World {
 
     /// Notes an event. Two runs of one seed must note the same events at the same times.
     pub fn note(&self, event: impl FnOnce() -> String) {
-        let at = self.now();
-        let text = event();
-        let mut trace = self.trace.lock();
-        trace.hash.write(&(at.as_micros() as u64).to_le_bytes());
-        trace.hash.write(text.as_bytes());
-        trace.events += 1;
-        if let Some(lines) = &mut trace.lines {
-            lines.push(format!("{:>12.6} {text}", at.as_secs_f64()));
+        if let Some(trace) = &self.trace {
+            let line = format!("{:>12.6} {}", self.now().as_secs_f64(), event());
+            trace.lock().push(line);
         }
     }
 
@@ -112,15 +99,9 @@ impl World {
         self.notes.lock().get(function).cloned().unwrap_or_default()
     }
 
-    /// Hash of all events so far, and their number.
-    pub fn fingerprint(&self) -> (u64, u64) {
-        let trace = self.trace.lock();
-        (trace.hash.finish(), trace.events)
-    }
-
     /// The events as text, if they were kept.
     pub fn lines(&self) -> Vec<String> {
-        self.trace.lock().lines.clone().unwrap_or_default()
+        self.trace.as_ref().map(|trace| trace.lock().clone()).unwrap_or_default()
     }
 
     /// Begins a new life of a node: what it started before is gone.

@@ -23,7 +23,7 @@ fn the_same_seed_gives_the_same_run() {
 
 #[test]
 fn different_seeds_give_different_runs() {
-    assert_ne!(run(3, &settings()).fingerprint, run(4, &settings()).fingerprint);
+    assert_ne!(run(3, &settings()).lines, run(4, &settings()).lines);
 }
 
 /// With a lease far beyond the no-vote time a deposed leader answers from the past; and the faults that show it are found.
