@@ -104,6 +104,10 @@ impl Door for Full {
         Box::pin(async move { Ok(reply) })
     }
 
+    fn birth(&self) -> Timestamp {
+        panic!("a tail has no transactions")
+    }
+
     fn submit_born(
         &self,
         _table: TableId,

@@ -138,6 +138,7 @@ fn schedule_for(mutant: Mutant) -> Option<Schedule> {
         Mutant::ReadDroppedRows | Mutant::ReopenRemoved => schedules::DROPPED_REPLICA,
         Mutant::IgnoreStall => schedules::STALLED_DISK,
         Mutant::TrustOwnClock => schedules::WRONG_CLOCK,
+        Mutant::BirthByClock => schedules::CLOCKS_SET_BACK,
         Mutant::SweepOldestOnly => schedules::SICK_HOME,
         Mutant::SkipTermGuard => schedules::OTHER_TERM,
         Mutant::SkipPredecessorCheck => schedules::LOST_PREDECESSOR,

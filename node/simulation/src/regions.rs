@@ -201,8 +201,11 @@ impl Regions {
             }
             tokio::time::sleep(Duration::from_millis(500 + wait)).await;
         }
-        // Clocks stay wrong: a node that started hours ahead, and is set back, refuses commands as too old for those hours.
         self.lines.mend_all();
+        // In the other half of the seeds regions have to become equal by clocks that stay wrong.
+        if seed.is_multiple_of(2) {
+            self.clusters.iter().for_each(|cluster| cluster.set_clocks_right());
+        }
     }
 
     async fn add_index(&self, region: usize) -> Result<(), String> {

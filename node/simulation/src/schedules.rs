@@ -125,6 +125,8 @@ schedules! {
     FULL_DISKS = "full-disks", impairments::full_disks;
     /// A leader's clock is wrong by minutes or by a month, and its node starts again with it.
     WRONG_CLOCK = "wrong-clock", impairments::wrong_clock;
+    /// All nodes start with clocks that are hours ahead, and these are set right while the nodes run.
+    CLOCKS_SET_BACK = "clocks-set-back", impairments::clocks_set_back;
     /// Many transactions wait for a partition without a majority, and another one loses its coordinator.
     SICK_HOME = "sick-home", impairments::sick_home;
     /// Request tokens fill their share of memory, and their partitions fall asleep.

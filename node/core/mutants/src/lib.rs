@@ -185,6 +185,8 @@ mutants! {
     IgnoreStall = "ignore-stall",
     /// A node goes by its own wall clock, whatever the others show.
     TrustOwnClock = "trust-own-clock",
+    /// Commands are born by the clock, also when partitions have been further than that.
+    BirthByClock = "birth-by-clock",
     /// The sweep of transactions takes the oldest ones, also if they wait for a partition that does not answer.
     SweepOldestOnly = "sweep-oldest-only",
 }

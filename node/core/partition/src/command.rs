@@ -3,7 +3,7 @@
 
 use crate::{
     caches::Load,
-    description::{Close, RaiseMark},
+    description::{Close, RaiseMark, ShowLatestBirth},
     evaluate::Reading,
     evaluate::{Outcome, Turn},
     expiry::{Expire, IndexExpiries, ReadUnindexed, ShowExpiries},
@@ -278,6 +278,7 @@ commands! {
     read ReadOldTombstones(ReadOldTombstones as ReadOldTombstones),
     write DropTombstones(DropTombstones as DropTombstones),
     read Load(Load as Box<Load>),
+    read ShowLatestBirth(ShowLatestBirth as ShowLatestBirth),
 }
 
 impl Command {

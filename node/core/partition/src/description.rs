@@ -2,12 +2,13 @@
 //! twice: what they set only rises.
 
 use crate::{
-    command::{Write, answered},
+    command::{Answer, Read, Write, answered},
     effects::{Effects, StateChange},
     evaluate::{Outcome, Reading, Turn},
     parts::Parts,
     reply::{Refusal, Reply},
-    rows::ReadError,
+    rows::{ReadError, ReadRows},
+    state::{PartitionState, ReadState},
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
@@ -22,10 +23,15 @@ pub struct RaiseMark {
     pub birth_ms: u64,
 }
 
+/// Asks for a birth that is not too old: the latest one that the partition remembers, or else its mark. Since cluster format 3.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ShowLatestBirth;
+
 // A description is sent by the catalog. Lower or equal versions change nothing.
 answered!(TableDescription, Done);
 answered!(Close, Done);
 answered!(RaiseMark, Done);
+answered!(ShowLatestBirth, Birth(u64));
 
 impl Write for TableDescription {
     fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
@@ -57,6 +63,16 @@ impl Write for RaiseMark {
     fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
         let is_higher = self.birth_ms > reading.mark_ms();
         Ok(changed(turn, is_higher.then_some(StateChange::RaiseMark { birth_ms: self.birth_ms })))
+    }
+}
+
+impl Read for ShowLatestBirth {
+    fn prepare(&self, state: &PartitionState, read: &mut ReadState) {
+        read.latest_birth_ms = state.remembered.latest_birth_ms();
+    }
+
+    fn read(&self, state: &ReadState, _rows: &dyn ReadRows) -> Answer {
+        Ok(Ok(Reply::Birth(state.latest_birth_ms.unwrap_or(0).max(state.progress.mark_ms))))
     }
 }
 

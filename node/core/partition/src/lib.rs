@@ -46,7 +46,7 @@ pub mod throttle;
 
 pub use apply::{Applied, Outcome, apply};
 pub use command::{Ask, Command, CommandId};
-pub use description::{Close, RaiseMark};
+pub use description::{Close, RaiseMark, ShowLatestBirth};
 pub use effects::{Effects, Entry, EntryNumber, RowWrite};
 pub use evaluate::{Attempt, Base, Call, Evaluated, Now, evaluate};
 pub use overlay::Overlay;

@@ -57,6 +57,8 @@ pub enum Reply {
     RegionFeeds(Vec<RegionFeedStatus>),
     OldTombstones(OldTombstones),
     Loaded(Box<Loaded>),
+    /// In milliseconds since 1970.
+    Birth(u64),
 }
 
 /// Why a command has no effect. `api`'s error table turns each into DynamoDB's words.

@@ -86,6 +86,8 @@ pub struct ReadState {
     pub(crate) description: Option<Arc<TableDescription>>,
     pub(crate) counts: Vec<IndexCount>,
     pub(crate) parts: ReadParts,
+    /// Of the remembered ids; only for who asks for it.
+    pub(crate) latest_birth_ms: Option<u64>,
 }
 
 impl PartitionState {
@@ -231,6 +233,7 @@ impl PartitionState {
             description: self.description.clone(),
             counts: self.counts(),
             parts: self.parts.for_reads(),
+            latest_birth_ms: None,
         }
     }
 

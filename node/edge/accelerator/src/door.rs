@@ -372,6 +372,10 @@ impl Door for AcceleratedDoor {
         self.pass_on((table, promise), command, submit)
     }
 
+    fn birth(&self) -> Timestamp {
+        self.accelerator.door.birth()
+    }
+
     fn submit_born(
         &self,
         table: TableId,

@@ -14,7 +14,7 @@ use std::{
 };
 
 /// The machine's clock is used while it is this near to the cluster's, which heartbeats measure only roughly.
-pub(crate) const TOLERANCE_MS: u64 = 500;
+const TOLERANCE_MS: u64 = 500;
 /// A clock that is further off counts as wrong.
 const WRONG_FROM_MS: u64 = 5_000;
 const UNKNOWN: i64 = i64::MIN;

@@ -18,7 +18,7 @@ pub const RECORD_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Takes commands of one table to the partitions that hold them.
 ///
-/// Two real users: the cluster's own, and later the accelerator, a Door before this one.
+/// There are two: the cluster's own, and the accelerator before that.
 pub trait Door: Send + Sync + 'static {
     /// The table of that name. Asks the catalog's leader before it says that there is none.
     fn table<'a>(
@@ -38,7 +38,10 @@ pub trait Door: Send + Sync + 'static {
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>>;
 
-    /// The same for a command of a transaction, which has the transaction's birth instead of its own.
+    /// The birth of a command or transaction that begins now.
+    fn birth(&self) -> Timestamp;
+
+    /// Submits a command of a transaction, which has the transaction's birth instead of its own.
     fn submit_born(
         &self,
         table: TableId,

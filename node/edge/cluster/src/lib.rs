@@ -7,6 +7,7 @@
 
 mod accelerators;
 mod access;
+mod births;
 mod catalog;
 mod clock;
 mod contributors;

@@ -112,6 +112,7 @@ impl Node {
             client: client.clone(),
             metrics: metrics.clone(),
             leaders: RwLock::new(BTreeMap::new()),
+            births: Default::default(),
         });
         network.serve(Service::Catalog, Arc::new(CatalogHandler { client: client.clone(), host: host.clone() }));
         network.serve(Service::Forward, Arc::new(ForwardHandler::new(host.clone())));

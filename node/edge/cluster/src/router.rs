@@ -3,8 +3,8 @@
 //! Guarantees: all attempts of a command have the same id, so the command has its effect at most once.
 
 use crate::{
-    catalog::CatalogClient,
-    clock::TOLERANCE_MS,
+    births::Births,
+    catalog::{CatalogClient, OPERATIONS_FORMAT},
     door::{Consistency, Deadline, Door},
     forward::{Forwarded, forward},
     host::Host,
@@ -19,7 +19,7 @@ use stator_consensus::Leadership;
 use stator_environment::BoxFuture;
 use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
 use stator_mutants::Mutant;
-use stator_partition::{Attempt, Command, CommandId, Refusal, Reply, transactions::Verdict};
+use stator_partition::{Ask, Attempt, Command, CommandId, Refusal, Reply, ShowLatestBirth, transactions::Verdict};
 use stator_replica::Request;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -32,13 +32,14 @@ pub(crate) struct Router {
     pub metrics: Arc<Metrics>,
     /// The last known leader of each partition.
     pub leaders: RwLock<BTreeMap<PartitionId, NodeId>>,
+    pub births: Births,
 }
 
 /// A command, and the state that its attempts share.
 pub(crate) struct Attempts {
     id: CommandId,
     birth: Timestamp,
-    /// Whether the birth may be replaced. That of a transaction may not, and any other only once.
+    /// Whether the birth may be replaced. That of a transaction may not.
     may_be_born_again: bool,
     /// Whether an earlier attempt may have had its effect.
     latest: Attempt,
@@ -97,11 +98,10 @@ impl Router {
         deadline: Deadline,
     ) -> Attempts {
         let environment = &self.client.environment;
-        let own = || Timestamp { wall_ms: environment.clock.wall_ms(), counter: 0, node: self.host.node.0 as u32 };
         Attempts {
             // Reads need no id, as partitions remember only writes.
             id: if command.is_write() { CommandId(environment.random.next_u128()) } else { CommandId::default() },
-            birth: birth.unwrap_or_else(own),
+            birth: birth.unwrap_or_else(|| self.birth()),
             may_be_born_again: birth.is_none(),
             latest: Attempt::First,
             consistency,
@@ -144,17 +144,32 @@ impl Router {
                 }
                 // These refusals mean that nothing was done, which is wrong if an earlier attempt had its effect. So tries again.
                 Refusal::Overloaded | Refusal::Throttled(_) if attempts.latest == Attempt::Repeated => {}
-                // No attempt had an effect, so the command is not old: the leader has forgotten ids that are younger than the difference
-                // between two clocks. No node's clock shows more than the new birth.
-                Refusal::TooOld if attempts.latest == Attempt::First && attempts.may_be_born_again => {
-                    attempts.birth.wall_ms = self.client.environment.clock.wall_ms() + 2 * TOLERANCE_MS;
-                    attempts.may_be_born_again = false;
+                Refusal::TooOld => {
+                    // Boxed, as it is rare: else the future of every request would be larger by it.
+                    Box::pin(self.learn_births(&partition, node, &attempts)).await;
+                    // If no attempt had an effect, the command is not old: only its birth was.
+                    if attempts.latest == Attempt::Repeated || !attempts.may_be_born_again {
+                        return Err(Refusal::TooOld);
+                    }
+                    attempts.birth = self.birth();
                 }
                 decided => return Err(attempts.told(&command, decided)),
             }
             attempts.tries += 1;
             self.metrics.retries.inc();
             self.pause(&attempts).await?;
+        }
+    }
+
+    /// Asks the leader that has refused a command as too old from which birth on it takes them.
+    async fn learn_births(&self, partition: &PartitionDescription, leader: NodeId, attempts: &Attempts) {
+        if self.client.copy.catalog().format() < OPERATIONS_FORMAT || stator_mutants::is(Mutant::BirthByClock) {
+            return;
+        }
+        let question = Arc::new(ShowLatestBirth.into());
+        // After an error the next refusal leads here again.
+        if let Ok(birth_ms) = ShowLatestBirth::answered(self.attempt(partition, leader, &question, attempts).await) {
+            self.births.advance(birth_ms, &*self.client.environment.clock);
         }
     }
 
@@ -344,6 +359,11 @@ impl Door for Router {
                 (outcome, _) => outcome,
             }
         })
+    }
+
+    fn birth(&self) -> Timestamp {
+        let wall_ms = self.births.now_ms(&*self.client.environment.clock);
+        Timestamp { wall_ms, counter: 0, node: self.host.node.0 as u32 }
     }
 
     fn submit_born(

@@ -9,7 +9,7 @@ use crate::{
     parts::{Part, in_order, parts},
 };
 use futures::future::{join, join_all};
-use stator_cluster::{Deadline, Door, Tables};
+use stator_cluster::{Consistency, Deadline, Door, Tables};
 use stator_environment::Environment;
 use stator_item::Timestamp;
 use stator_mutants::Mutant;
@@ -109,7 +109,7 @@ impl Coordinator {
             }
         }
         let parts = parts.into_iter().flat_map(Part::pieces).collect();
-        let id = TransactionId { birth: self.birth(), number: self.environment.random.next_u128() };
+        let id = TransactionId { birth: self.door.birth(), number: self.environment.random.next_u128() };
         let transaction = Transaction { id, home, parts, request, is_claimed, deadline };
         let (reply_to, reply) = oneshot::channel();
         let coordinator = self.clone();
@@ -120,10 +120,6 @@ impl Coordinator {
             Some(Ok(outcome)) => outcome,
             Some(Err(_)) | None => Err(Refusal::DeadlinePassed),
         }
-    }
-
-    fn birth(&self) -> Timestamp {
-        Timestamp { wall_ms: self.environment.clock.wall_ms(), counter: 0, node: 0 }
     }
 
     pub(crate) fn soon(&self, within: Duration) -> Deadline {
@@ -139,7 +135,7 @@ impl Coordinator {
     ) -> Result<Transacted, Refusal> {
         let one = TransactOne { writes: part.items.clone(), request: request.clone(), elsewhere: None };
         let command = Command::TransactOne(Box::new(one));
-        let done = self.door.submit_born(part.place.table, part.place.token, command, self.birth(), deadline).await;
+        let done = self.door.submit(part.place.table, part.place.token, command, Consistency::Strong, deadline).await;
         let done = done.map_err(|refusal| match refusal {
             Refusal::Throttled(throttled) => Refusal::Cancelled(part.throttled(&throttled)),
             other => other,

@@ -4,7 +4,7 @@ use super::{
     Played,
     stage::{ELECTED_WITHIN, HOLDERS, Stage, key, never_quiescent, play},
 };
-use crate::{client::NODE_WAIT, clock::right_wall_ms, disk::HANGS, faults::MONTH_MS};
+use crate::{client::NODE_WAIT, clock::right_wall_ms, disk::HANGS, faults::{MONTH_MS, heal}};
 use serde_json::json;
 use stator_api::Operation;
 use stator_cluster::Consistency;
@@ -108,6 +108,36 @@ pub(super) fn wrong_clock(seed: u64) -> Played {
             let off_ms = last_ms.abs_diff(right_wall_ms(stage.now()));
             played.note((off_ms > 5_000).then(|| format!("the partition's timestamps are {off_ms} ms off")));
             stage.cluster.set_clocks_right();
+        }
+        played
+    })
+}
+
+pub(super) fn clocks_set_back(seed: u64) -> Played {
+    play(seed, never_quiescent(), async |stage| {
+        let mut played = Played::default();
+        let other = stage.pk(0, false);
+        stage.settled(PK).await;
+        stage.settled(&other).await;
+        for node in HOLDERS {
+            stage.cluster.kill(node);
+            stage.cluster.jump(node, MONTH_MS);
+        }
+        heal(&stage.cluster);
+        sleep(ELECTED_WITHIN).await;
+        // The ids from before are old now, so both partitions raise their marks.
+        for _ in 0..10 {
+            stage.settled(PK).await;
+            stage.settled(&other).await;
+        }
+        stage.cluster.set_clocks_right();
+        sleep(ELECTED_WITHIN).await;
+        write_everywhere(stage, 10).await;
+        for node in HOLDERS {
+            let both = Stage::put_all(&[PK, &other], stage.last());
+            let answer = stage.ask(node, Operation::TransactWriteItems, both, NODE_WAIT).await;
+            let is_done = matches!(answer, Some((200, _)));
+            played.note((!is_done).then(|| format!("node {node} answered a transaction with {answer:?}")));
         }
         played
     })

@@ -51,6 +51,10 @@ impl RememberedIds {
         self.outcomes.get(&(birth, id))
     }
 
+    pub(crate) fn latest_birth_ms(&self) -> Option<u64> {
+        self.outcomes.last_key_value().map(|((birth, _), _)| birth.wall_ms)
+    }
+
     /// Remembers an id of the entry that is being applied.
     pub(crate) fn insert(&mut self, remembered: Remembered) {
         self.open_row.push(remembered.clone());

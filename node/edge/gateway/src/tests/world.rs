@@ -157,6 +157,10 @@ impl Door for World {
         Box::pin(self.answer(table, token, command))
     }
 
+    fn birth(&self) -> Timestamp {
+        Timestamp::MIN
+    }
+
     fn submit_born(
         &self,
         table: TableId,
