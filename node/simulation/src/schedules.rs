@@ -97,6 +97,10 @@ schedules! {
     REGION_HINDERED = "region-hindered", crate::regions::troubles::hindered;
     /// A table gets replicas while it is written and nodes die; later it is made again while one of them still has writes for the old one.
     REGION_COMES_AND_GOES = "region-comes-and-goes", crate::regions::troubles::comes_and_goes;
+    /// A region is away for a week, while items are written and deleted on both sides.
+    REGION_AWAY = "region-away", crate::regions::troubles::away;
+    /// An item expires in one region, and by the clock of another it has not yet.
+    REGION_EXPIRES = "region-expires", crate::regions::troubles::expires;
     /// A region dies for good when only one of the others has its last write.
     REGION_LOST = "region-lost", crate::regions::troubles::lost;
     /// A leader ends in order while all others have just started.

@@ -1,18 +1,19 @@
 //! Schedules for regions: troubles after which it is known what every region has to have.
 
 use super::{BEFORE, HOURS_MS, NAMES, Regions, play_with};
-use crate::schedules::Played;
+use crate::{faults::heal, schedules::Played};
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::{Change, RegionChange};
 use stator_environment::DiskError;
 use stator_item::NodeId;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Every node has met every region in that time, though a message is lost, and has tried to send what it has.
 const A_WHILE: Duration = Duration::from_secs(15);
 const FIRST: NodeId = NodeId(1);
+const DAY_MS: i64 = 24 * 3_600_000;
 
 fn number(value: usize) -> Json {
     json!({"N": value.to_string()})
@@ -41,6 +42,53 @@ impl Regions {
 
     fn cut(&self, one: usize, other: usize) {
         self.lines.cut(self.clusters[one].place.region_id(), self.clusters[other].place.region_id());
+    }
+
+    async fn delete(&self, region: usize, pk: &str) -> Result<(), String> {
+        self.done(region, Operation::DeleteItem, json!({"Key": {"pk": {"S": pk}}})).await
+    }
+
+    /// The median time of a write in the first region.
+    async fn write_time(&self) -> Result<Duration, String> {
+        let mut times = Vec::new();
+        for value in 0..21 {
+            let begun = Instant::now();
+            self.put(0, "timed", number(value)).await?;
+            times.push(begun.elapsed());
+        }
+        times.sort_unstable();
+        Ok(times[times.len() / 2])
+    }
+
+    /// A day goes by at once. Nodes start anew, as they do not believe a clock that jumps while they run.
+    async fn pass_a_day(&self) {
+        for cluster in &self.clusters {
+            for node in cluster.nodes() {
+                cluster.kill(node);
+                cluster.jump(node, DAY_MS);
+            }
+            heal(cluster);
+        }
+        sleep(A_WHILE).await;
+    }
+
+    /// The records of deletions in a region's stream of the table.
+    async fn removals(&self, region: usize) -> Result<Vec<Json>, String> {
+        let ask = |operation, body| {
+            self.until(region, (operation, body), |status, said| (status == 200).then(|| said.clone()))
+        };
+        let table = ask(Operation::DescribeTable, json!({"TableName": "table"})).await?;
+        let arn = &table["Table"]["LatestStreamArn"];
+        let stream = ask(Operation::DescribeStream, json!({"StreamArn": arn})).await?;
+        let mut records = Vec::new();
+        for shard in stream["StreamDescription"]["Shards"].as_array().into_iter().flatten() {
+            let from = json!({"StreamArn": arn, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON"});
+            let iterator = ask(Operation::GetShardIterator, from).await?;
+            let read = ask(Operation::GetRecords, json!({"ShardIterator": iterator["ShardIterator"]})).await?;
+            records.extend(read["Records"].as_array().into_iter().flatten().cloned());
+        }
+        records.retain(|record| record["eventName"] == "REMOVE");
+        Ok(records)
     }
 
     async fn make_global_table(&self) -> Result<(), String> {
@@ -153,6 +201,68 @@ pub(crate) fn comes_and_goes(seed: u64) -> Played {
         sleep(A_WHILE).await;
         regions.have([0], "late", Json::Null).await?;
         regions.have(1..3, "before-0", number(1)).await
+    })
+}
+
+pub(crate) fn away(seed: u64) -> Played {
+    play_with(seed, async |regions| {
+        regions.make_global_table().await?;
+        let before = regions.write_time().await?;
+        regions.cut(2, 0);
+        regions.cut(2, 1);
+        regions.put(2, "before-0", number(1)).await?;
+        regions.put(2, "only away", number(1)).await?;
+        regions.delete(2, "before-1").await?;
+        for day in 1..=7 {
+            regions.pass_a_day().await;
+            // On the first day, so that the tombstone has to outlast the others.
+            if day == 1 {
+                regions.delete(0, "before-0").await?;
+            }
+            regions.put(0, &format!("day {day}"), number(day)).await?;
+            regions.have([1], &format!("day {day}"), number(day)).await?;
+        }
+        let meanwhile = regions.write_time().await?;
+        // Another node may lead by now, which costs two messages more.
+        if meanwhile > 3 * before {
+            return Err(format!("a write takes {meanwhile:?} while a region is away, and took {before:?}"));
+        }
+        regions.lines.mend_all();
+        regions.have(0..3, "only away", number(1)).await?;
+        for day in 1..=7 {
+            regions.have([2], &format!("day {day}"), number(day)).await?;
+        }
+        let items = regions.equal_items().await?;
+        match ["before-0", "before-1"].into_iter().find(|deleted| items.contains_key(*deleted)) {
+            Some(deleted) => Err(format!("{deleted} was deleted, and is back")),
+            None => Ok(()),
+        }
+    })
+}
+
+pub(crate) fn expires(seed: u64) -> Played {
+    play_with(seed, async |regions| {
+        regions.make_global_table().await?;
+        let time_to_live = json!({"TimeToLiveSpecification": {"Enabled": true, "AttributeName": "v"}});
+        regions.done(0, Operation::UpdateTimeToLive, time_to_live).await?;
+        regions.clusters[1].jump(FIRST, -HOURS_MS);
+        sleep(A_WHILE).await;
+        let clock = regions.clusters[0].environment(FIRST).ok_or("the first node is down")?.clock;
+        let soon = number((clock.wall_ms() / 1_000 + A_WHILE.as_secs()) as usize);
+        regions.put(1, "expiring", soon.clone()).await?;
+        regions.have(0..3, "expiring", soon).await?;
+        // The third region must not hear of the first one's delete, so both have to notice for themselves.
+        regions.cut(2, 0);
+        regions.have(0..3, "expiring", Json::Null).await?;
+        regions.lines.mend_all();
+        sleep(A_WHILE).await;
+        for (region, has_noticed) in [(0, true), (1, false), (2, true)] {
+            let removals = regions.removals(region).await?;
+            if !matches!(&removals[..], [one] if one.get("userIdentity").is_some() == has_noticed) {
+                return Err(format!("the stream of {} has {removals:?}", NAMES[region]));
+            }
+        }
+        Ok(())
     })
 }
 
