@@ -5,7 +5,7 @@ use rustix::fs::{FlockOperation, flock};
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
     io::{self, Read, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
@@ -67,7 +67,7 @@ impl DataDirectory {
         if path.is_file() {
             return Err(DirectoryError::File { path: show(path) });
         }
-        create_durably(path).map_err(failed("create the directory"))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed("create the directory"))?;
         // A directory with somebody else's files gets none of ours.
         if !path.join(LOCK).exists() {
             check_format(path)?;
@@ -80,8 +80,11 @@ impl DataDirectory {
             DirBuilder::new().recursive(true).mode(0o700).create(part).map_err(failed("create a directory"))?;
         }
         if is_new {
+            sync_ancestors(path).map_err(failed("sync the directories above"))?;
             write_format(path).map_err(failed("write the format version"))?;
         }
+        // At every start: the one before may have ended between making a name and syncing it.
+        File::open(path).and_then(|directory| directory.sync_all()).map_err(failed("sync the directory"))?;
         directory.check_log()?;
         Ok(directory)
     }
@@ -115,13 +118,17 @@ impl DataDirectory {
     }
 }
 
-/// Makes a directory with those above it that are missing. A name that is new is durable once its parent is synced.
-fn create_durably(path: &Path) -> io::Result<()> {
-    let missing: Vec<&Path> = path.ancestors().take_while(|above| !above.exists()).collect();
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    for made in missing {
-        let parent = made.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(parent)?.sync_all()?;
+/// Syncs the names that lead to a new directory: all of them, as a start that was killed may have made some.
+fn sync_ancestors(path: &Path) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    let device = path.metadata()?.dev();
+    for above in path.ancestors().skip(1) {
+        // No start has made a mount point, or a directory that it may not read.
+        match File::open(above) {
+            Ok(directory) if directory.metadata()?.dev() == device => directory.sync_all()?,
+            Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
+            _ => break,
+        }
     }
     Ok(())
 }
@@ -200,8 +207,7 @@ fn write_format(path: &Path) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
     writeln!(file, "{FORMAT_PREFIX}{FORMAT_VERSION}")?;
     file.sync_all()?;
-    fs::rename(new, path.join("format"))?;
-    File::open(path)?.sync_all()
+    fs::rename(new, path.join("format"))
 }
 
 fn classify(path: &Path, action: &'static str, error: &io::Error) -> DirectoryError {
