@@ -92,6 +92,13 @@ impl Index {
         log.truncate(index, |location| release(&mut self.segments, location, sequence));
     }
 
+    /// Whether a change is a purge below the mark. It has no effect, and its record must not pass for that of the mark: else the
+    /// segment with the real one would go.
+    pub fn is_overtaken(&self, replica: ReplicaId, change: &Change) -> bool {
+        let Change::Purge(index, _) = change else { return false };
+        self.replicas.get(&replica).is_some_and(|log| log.is_purged_beyond(*index))
+    }
+
     pub fn purge(&mut self, replica: ReplicaId, sequence: u64, index: u64, mark: Bytes) {
         let log = self.replicas.entry(replica).or_default();
         log.purge(index, mark, |location| release(&mut self.segments, location, sequence));

@@ -112,6 +112,9 @@ impl FileLog {
     /// Changes the index and queues the record, as one step.
     fn call(&self, replica: ReplicaId, change: Change, done: Option<Done>) {
         let mut state = self.shared.state.lock();
+        if state.index.is_overtaken(replica, &change) {
+            return;
+        }
         state.sequence += 1;
         let sequence = state.sequence;
         let refused = match state.failure.clone() {

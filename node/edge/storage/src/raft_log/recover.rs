@@ -140,6 +140,7 @@ fn replay_record(index: &mut Index, segment: u32, body_at: usize, replica: Repli
                 places.iter().map(|(at, bytes)| location(segment, body_at + at, *bytes)).collect();
             index.replay(replica, first, &locations);
         }
+        Replayed::Other(change) if index.is_overtaken(replica, &change) => {}
         Replayed::Other(Change::Vote(vote)) => {
             index.vote(replica, vote);
             index.vote_written(replica, segment);

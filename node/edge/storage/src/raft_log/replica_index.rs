@@ -94,10 +94,12 @@ impl ReplicaIndex {
         self.recent.truncate(self.recent.len().saturating_sub(removed));
     }
 
+    pub fn is_purged_beyond(&self, index: u64) -> bool {
+        self.purged.as_ref().is_some_and(|(purged, _)| *purged > index)
+    }
+
     pub fn purge(&mut self, index: u64, mark: Bytes, mut released: impl FnMut(Location)) {
-        if self.purged.as_ref().is_some_and(|(purged, _)| *purged > index) {
-            return;
-        }
+        debug_assert!(!self.is_purged_beyond(index), "a purge mark never goes back");
         self.purged = Some((index, mark));
         let above = self.replayed.split_off(&index.saturating_add(1));
         mem::replace(&mut self.replayed, above).into_values().for_each(&mut released);
