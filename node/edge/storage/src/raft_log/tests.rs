@@ -276,6 +276,25 @@ fn a_quiet_replica_does_not_hold_the_log_of_a_busy_one() {
 }
 
 #[test]
+fn a_segment_stays_while_the_purge_of_its_entries_waits_behind_full_batches() {
+    const BATCH_BYTES: usize = 4 << 20;
+    let directory = directory();
+    let log = Arc::new(open(directory.path()));
+    let (sender, sizes) = channel();
+    let (caller, shared) = (Arc::clone(&log), Arc::clone(&log.shared));
+    // From the log's own thread, so that all four calls wait before the first is written.
+    let calls = move |_| {
+        caller.append(QUIET, entries(1, 1, BATCH_BYTES), waiter().0);
+        caller.append(BUSY, entries(1, 1, BATCH_BYTES), waiter().0);
+        let tell_size = move |_| sender.send(shared.state.lock().index.bytes()).expect("the test waits");
+        caller.append(BUSY, entries(2, 1, BATCH_BYTES), Box::new(tell_size));
+        caller.purge(QUIET, 1, Bytes::new());
+    };
+    log.remove(QUIET, Box::new(calls));
+    assert!(sizes.recv().expect("done is called") > 3 * BATCH_BYTES as u64, "a crash now must find all three entries");
+}
+
+#[test]
 fn what_is_only_reserved_is_not_read() {
     let directory = directory();
     let log = FileLog::open(directory.path(), &Settings::default(), LogMetrics::default()).expect("the log opens");

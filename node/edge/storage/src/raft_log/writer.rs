@@ -242,6 +242,8 @@ impl Writer {
         state.queued_bytes = state.queued_bytes.saturating_sub(bytes);
         if let Some(active) = state.index.segments.get_mut(&segment) {
             active.bytes = self.active.offset;
+            // A call that still waits may have made these records unneeded before they had a place to release.
+            active.released_at = active.released_at.max(state.queue.back().map_or(0, |queued| queued.sequence));
         }
         state.index.forget_recent(self.written, self.recent_bytes_max);
         let metrics = &self.shared.metrics;
