@@ -1,0 +1,126 @@
+//! The Raft log: a few busy replicas and a quiet one in the smallest segments, so that segments roll, entries move and old files go.
+
+use crate::store::{Acknowledge, Outcome, Store, value};
+use bytes::Bytes;
+use fastrand::Rng;
+use prometheus_client::registry::Registry;
+use stator_environment::{Done, RaftLog};
+use stator_item::ReplicaId;
+use stator_storage::{DataDirectory, Durability, FileLog, LogMetrics, Settings};
+use std::{collections::BTreeMap, path::Path, sync::Arc, sync::mpsc::channel};
+
+const SEGMENT_BYTES: usize = 4 << 10;
+const QUIET: ReplicaId = ReplicaId(9);
+
+pub type StrictLog = Log<true>;
+pub type RelaxedLog = Log<false>;
+
+pub struct Log<const STRICT: bool> {
+    log: FileLog,
+    pub directory: DataDirectory,
+}
+
+#[derive(Clone, Default, PartialEq, Debug)]
+pub struct Replica {
+    vote: Option<Bytes>,
+    purged: Option<(u64, Bytes)>,
+    entries: BTreeMap<u64, Bytes>,
+}
+
+pub enum Call {
+    Append(Vec<(u64, Bytes)>),
+    Vote(Bytes),
+    Truncate(u64),
+    Purge(u64, Bytes),
+    Remove,
+}
+
+impl<const STRICT: bool> Store for Log<STRICT> {
+    type State = BTreeMap<ReplicaId, Replica>;
+    type Call = (ReplicaId, Call);
+
+    fn open(root: &Path) -> Outcome<Self> {
+        let directory = DataDirectory::open(&root.join("stator/data"))?;
+        let durability = if STRICT { Durability::Strict } else { Durability::Relaxed };
+        let settings = Settings { durability, segment_bytes: SEGMENT_BYTES as u64, ..Settings::default() };
+        let log = FileLog::open(&directory.log_path(), &settings, LogMetrics::new(&mut Registry::default()))?;
+        Ok(Log { log, directory })
+    }
+
+    fn read(&self) -> Outcome<Self::State> {
+        let mut replicas = BTreeMap::new();
+        for replica in self.log.replicas() {
+            let state = self.log.state(replica);
+            let first = state.purged.as_ref().map_or(1, |(index, _)| index + 1);
+            let entries = BTreeMap::from_iter(self.log.read(replica, first, u64::MAX, usize::MAX)?);
+            if entries.keys().last() != state.last.as_ref() {
+                return Err(format!("the entries of replica {replica} do not reach from {first} to {state:?}").into());
+            }
+            replicas.insert(replica, Replica { vote: state.vote, purged: state.purged, entries });
+        }
+        Ok(replicas)
+    }
+
+    fn perform(&self, calls: Vec<Self::Call>, acknowledge: &Acknowledge) -> Outcome<()> {
+        let mut calls = (1..).zip(calls).peekable();
+        while calls.peek().is_some() {
+            // A few at a time, so that some share a batch.
+            let (sender, results) = channel();
+            for (count, (replica, call)) in calls.by_ref().take(3) {
+                let is_promise = STRICT || matches!(call, Call::Vote(_) | Call::Remove);
+                let (sender, acknowledge) = (sender.clone(), Arc::clone(acknowledge));
+                let done: Done = Box::new(move |result| {
+                    if result.is_ok() && is_promise {
+                        acknowledge(count);
+                    }
+                    sender.send(result).unwrap();
+                });
+                match call {
+                    Call::Append(entries) => self.log.append(replica, entries, done),
+                    Call::Vote(vote) => self.log.save_vote(replica, vote, done),
+                    Call::Truncate(index) => self.log.truncate_after(replica, index),
+                    Call::Purge(index, mark) => self.log.purge(replica, index, mark),
+                    Call::Remove => self.log.remove(replica, done),
+                }
+            }
+            drop(sender);
+            results.iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+
+    fn choose(state: &Self::State, random: &mut Rng) -> Self::Call {
+        let id = if state.contains_key(&QUIET) && random.u8(..40) > 0 { ReplicaId(random.u64(1..=3)) } else { QUIET };
+        let replica = state.get(&id).cloned().unwrap_or_default();
+        let purged = replica.purged.map_or(0, |(index, _)| index);
+        let last = replica.entries.keys().last().map_or(purged, |index| *index);
+        let call = match random.u8(..100) {
+            0..50 => Call::Append((last + 1..=last + random.u64(1..=3)).map(|at| (at, value(random, 600))).collect()),
+            50..52 => Call::Append(vec![(last + 1, value(random, 2 * SEGMENT_BYTES))]),
+            52..62 => Call::Vote(value(random, 0)),
+            62..70 => Call::Truncate(random.u64(purged..=last)),
+            // Beyond the last entry, as after a snapshot, or not.
+            70..90 => Call::Purge(random.u64(purged.midpoint(last)..=last + 1), value(random, 0)),
+            // One that a snapshot has overtaken.
+            90..97 => Call::Purge(random.u64(..=purged), value(random, 0)),
+            _ => Call::Remove,
+        };
+        (id, call)
+    }
+
+    fn apply(state: &mut Self::State, (id, call): &Self::Call) {
+        let replica = state.entry(*id).or_default();
+        match call {
+            Call::Append(entries) => replica.entries.extend(entries.iter().cloned()),
+            Call::Vote(vote) => replica.vote = Some(vote.clone()),
+            Call::Truncate(above) => replica.entries.retain(|index, _| index <= above),
+            Call::Purge(through, _) if replica.purged.as_ref().is_some_and(|(purged, _)| purged > through) => {}
+            Call::Purge(through, mark) => {
+                replica.purged = Some((*through, mark.clone()));
+                replica.entries.retain(|index, _| index > through);
+            }
+            Call::Remove => *replica = Replica::default(),
+        }
+        state.retain(|_, replica| *replica != Replica::default());
+    }
+}

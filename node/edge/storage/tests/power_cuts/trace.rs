@@ -1,0 +1,98 @@
+//! Records what a process does to its files. `strace` sees the system calls of Rust and of RocksDB alike, and needs neither a seam in
+//! the product nor any privilege.
+
+use std::{collections::BTreeMap, fs, path::Path, path::PathBuf, process::Command};
+
+/// A question mark stands before the calls that not every architecture has.
+const TRACED: &str = "trace=?open,openat,write,pwrite64,ftruncate,fallocate,fsync,fdatasync,\
+                      ?rename,?renameat,renameat2,?unlink,unlinkat,?mkdir,mkdirat";
+
+/// A system call that has succeeded.
+#[derive(Debug)]
+pub enum Syscall {
+    Open {
+        descriptor: usize,
+        path: PathBuf,
+        truncate: bool,
+    },
+    /// Without a place it writes where the descriptor's last write ended.
+    Write {
+        descriptor: usize,
+        at: Option<usize>,
+        bytes: Vec<u8>,
+    },
+    Truncate {
+        descriptor: usize,
+        length: usize,
+    },
+    Allocate {
+        descriptor: usize,
+        length: usize,
+    },
+    /// `overlapped` calls of other threads ended while it ran. It promises nothing about them.
+    Sync {
+        descriptor: usize,
+        overlapped: usize,
+    },
+    MakeDirectory(PathBuf),
+    Rename(PathBuf, PathBuf),
+    Unlink(PathBuf),
+}
+
+/// Runs `test` of this program with one more variable in its environment, and returns its calls in the order in which they ended.
+pub fn record(test: &str, (variable, value): (&str, &str), trace: &Path) -> Vec<Syscall> {
+    let mut strace = Command::new("strace");
+    strace.args(["-f", "--seccomp-bpf", "-qq", "-xx", "-s", "1000000", "-e", "signal=none", "-e", TRACED, "-o"]);
+    strace.arg(trace).arg(std::env::current_exe().unwrap()).args(["--exact", test, "--nocapture"]).env(variable, value);
+    let output = strace.output().expect("strace is installed: setup/debian-packages.txt");
+    assert!(output.status.success(), "the recorded process failed: {}", String::from_utf8_lossy(&output.stderr));
+    parse(&fs::read_to_string(trace).unwrap())
+}
+
+fn parse(trace: &str) -> Vec<Syscall> {
+    let mut calls = Vec::new();
+    let mut unfinished = BTreeMap::new();
+    for line in trace.lines() {
+        let (thread, text) = line.split_once(' ').unwrap();
+        let text = text.trim_start();
+        if let Some(beginning) = text.strip_suffix(" <unfinished ...>") {
+            unfinished.insert(thread, (beginning, calls.len()));
+        } else if let Some((_, end)) = text.split_once(" resumed>") {
+            let (beginning, calls_before) = unfinished.remove(thread).unwrap();
+            calls.extend(parse_call(&format!("{beginning}{end}"), calls.len() - calls_before));
+        } else {
+            calls.extend(parse_call(text, 0));
+        }
+    }
+    calls
+}
+
+/// `None` for a call that failed or changes nothing. Strings are all hexadecimal, so no comma or bracket stands in them.
+fn parse_call(text: &str, overlapped: usize) -> Option<Syscall> {
+    let (call, result) = text.rsplit_once(" = ")?;
+    let result: usize = result.parse().ok()?;
+    let (name, arguments) = call.trim_end().strip_suffix(')')?.split_once('(')?;
+    let arguments: Vec<&str> = arguments.split(", ").collect();
+    let number = |position: usize| arguments[position].parse::<usize>().unwrap();
+    let mut strings = arguments.iter().filter(|argument| argument.starts_with('"')).map(|string| unescape(string));
+    let mut path = || PathBuf::from(String::from_utf8(strings.next().unwrap()).unwrap());
+    Some(match name {
+        "open" | "openat" => Syscall::Open { descriptor: result, path: path(), truncate: call.contains("O_TRUNC") },
+        "write" | "pwrite64" => {
+            let at = (name == "pwrite64").then(|| number(3));
+            Syscall::Write { descriptor: number(0), at, bytes: unescape(arguments[1])[..result].to_vec() }
+        }
+        "ftruncate" => Syscall::Truncate { descriptor: number(0), length: number(1) },
+        "fallocate" if call.contains("KEEP_SIZE") => return None,
+        "fallocate" => Syscall::Allocate { descriptor: number(0), length: number(2) + number(3) },
+        "fsync" | "fdatasync" => Syscall::Sync { descriptor: number(0), overlapped },
+        "mkdir" | "mkdirat" => Syscall::MakeDirectory(path()),
+        "rename" | "renameat" | "renameat2" => Syscall::Rename(path(), path()),
+        "unlink" | "unlinkat" => Syscall::Unlink(path()),
+        _ => panic!("{name} is not traced"),
+    })
+}
+
+fn unescape(string: &str) -> Vec<u8> {
+    string.trim_matches('"').split("\\x").skip(1).map(|digits| u8::from_str_radix(digits, 16).unwrap()).collect()
+}
