@@ -1,5 +1,7 @@
-//! Replicas of a partition must be the same, byte for byte, once they have applied the same: their items in the end, and all of
-//! their state wherever two have applied as much.
+//! Replicas of a partition must be the same, row by row, once they have applied the same.
+//!
+//! Rows are taken straight from the nodes' stores, all of them, and the beginning of its key says whose a row is. Nothing here asks the
+//! product where a partition's rows lie: a range that its snapshots forget would be forgotten here, too.
 
 use crate::cluster::Cluster;
 use bytes::Bytes;
@@ -7,16 +9,59 @@ use stator_catalog::{Catalog, PartitionDescription};
 use stator_cluster::ReplicaDigest;
 use stator_environment::{Direction, Family, KeyRange};
 use stator_item::{NodeId, PartitionId};
-use stator_partition::rows::every_items_bounds;
 use std::{collections::BTreeMap, ops::ControlFlow, sync::Arc};
 
-/// Where the replicas of some partition differ, as the newest catalog that a node knows has them.
-pub fn differences(cluster: &Cluster) -> Vec<String> {
+/// In the family `State` a tag follows the partition. This one is of the applied position.
+const APPLIED_TAG: u8 = 0;
+/// Rows with lower tags a replica keeps for itself.
+const FIRST_SHARED_TAG: u8 = 16;
+
+/// What a node has stored of a partition.
+#[derive(Default)]
+struct Stored {
+    /// `None`: nothing yet, or a snapshot is being installed.
+    applied: Option<Bytes>,
+    rows: BTreeMap<(Family, Bytes), Bytes>,
+}
+
+/// Where the replicas of partitions differ, as the newest catalog that a node knows has them.
+#[derive(Default)]
+pub struct Comparison {
+    /// Between replicas that have applied the same entries: no waiting excuses these.
+    pub diverged: Vec<String>,
+    /// Between replicas of which one is behind.
+    pub lagging: Vec<String>,
+}
+
+pub fn compare(cluster: &Cluster) -> Comparison {
     let Some(catalog) = cluster.newest_catalog() else {
-        return vec!["no node is up".to_owned()];
+        return Comparison { diverged: Vec::new(), lagging: vec!["no node is up".to_owned()] };
     };
-    let in_items = partitions(&catalog).flat_map(|partition| compare(cluster, partition));
-    in_items.chain(differing_states(cluster)).collect()
+    let mut stores: BTreeMap<_, _> =
+        cluster.nodes().into_iter().map(|id| (id, stored(cluster, id, &catalog))).collect();
+    let mut found = Comparison::default();
+    for partition in partitions(&catalog) {
+        // A node whose joining was broken off has no machine.
+        let take = |node| Some((node, stores.get_mut(&node)?.remove(&partition.id).unwrap_or_default()));
+        let replicas: Vec<(NodeId, Stored)> =
+            partition.members.iter().map(|member| member.node).filter_map(take).collect();
+        for (at, (one, ours)) in replicas.iter().enumerate() {
+            for (other, theirs) in &replicas[..at] {
+                let Some((family, key)) = first_difference(ours, theirs) else { continue };
+                let is_level = ours.applied.is_some() && ours.applied == theirs.applied;
+                let (id, key) = (partition.id, &key[..]);
+                let said = format!("of partition {id} nodes {other} and {one} differ in {family:?} at row {key:02x?}");
+                if is_level { found.diverged.push(said) } else { found.lagging.push(said) }
+            }
+        }
+    }
+    found
+}
+
+/// All differences, and those of the digests that nodes show operators, which cover the catalog as well.
+pub fn differences(cluster: &Cluster) -> Vec<String> {
+    let Comparison { diverged, lagging } = compare(cluster);
+    [diverged, lagging, differing_states(cluster)].concat()
 }
 
 /// Where two replicas differ though they have applied the same entries.
@@ -39,38 +84,49 @@ fn differing_states(cluster: &Cluster) -> Vec<String> {
     found
 }
 
-fn partitions(catalog: &Catalog) -> impl Iterator<Item = &Arc<PartitionDescription>> {
+/// Those of tables and indexes.
+pub(crate) fn partitions(catalog: &Catalog) -> impl Iterator<Item = &Arc<PartitionDescription>> {
     catalog.partitions().filter(|partition| partition.id != PartitionId::CATALOG)
 }
 
-fn compare(cluster: &Cluster, partition: &PartitionDescription) -> Vec<String> {
-    // A node whose joining was broken off has no machine.
-    let members = partition.members.iter().map(|member| member.node).filter(|node| cluster.rows(*node).is_some());
-    let contents: Vec<_> = members.map(|node| (node, content(cluster, node, partition))).collect();
-    let mut found = Vec::new();
-    for [(one, ours), (other, theirs)] in contents.array_windows() {
-        let id = partition.id;
-        if ours.len() != theirs.len() {
-            let (ours, theirs) = (ours.len(), theirs.len());
-            found.push(format!("of partition {id} node {one} has {ours} rows, node {other} {theirs}"));
-        } else if let Some((left, _)) = ours.iter().zip(theirs).find(|(left, right)| left != right) {
-            found.push(format!("of partition {id} nodes {one} and {other} differ at row {:02x?}", &left.0[..]));
-        }
-    }
-    found
+fn first_difference<'a>(ours: &'a Stored, theirs: &'a Stored) -> Option<&'a (Family, Bytes)> {
+    let changed = ours.rows.iter().find(|(row, value)| theirs.rows.get(row) != Some(value)).map(|(row, _)| row);
+    changed.or_else(|| theirs.rows.keys().find(|row| !ours.rows.contains_key(row)))
 }
 
-/// All rows of the family `Items` that a node has of a partition.
-fn content(cluster: &Cluster, node: NodeId, partition: &PartitionDescription) -> Vec<(Bytes, Bytes)> {
-    let mut rows = Vec::new();
-    let Some(Ok(view)) = cluster.rows(node).map(|rows| rows.view()) else { return rows };
-    for (start, end) in every_items_bounds(partition.table, partition.tokens) {
-        let range = KeyRange { start: start.into(), end: end.map(Bytes::from) };
-        // A simulated disk that runs does not fail.
-        let _ = view.scan(Family::Items, &range, Direction::Forward, &mut |key, value| {
-            rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+/// All that a node has stored, by partition. Nothing if its disk has failed.
+fn stored(cluster: &Cluster, node: NodeId, catalog: &Catalog) -> BTreeMap<PartitionId, Stored> {
+    let mut all: BTreeMap<PartitionId, Stored> = BTreeMap::new();
+    let Some(Ok(view)) = cluster.rows(node).map(|rows| rows.view()) else { return all };
+    for family in [Family::Items, Family::Changes, Family::State] {
+        let whole = KeyRange { start: Bytes::new(), end: None };
+        let scanned = view.scan(family, &whole, Direction::Forward, &mut |key, value| {
+            if let Some(partition) = owner(catalog, family, key) {
+                let (stored, value) = (all.entry(partition).or_default(), Bytes::copy_from_slice(value));
+                match (family, key.get(8)) {
+                    (Family::State, Some(&APPLIED_TAG)) => stored.applied = Some(value),
+                    (Family::State, Some(..FIRST_SHARED_TAG)) => {}
+                    _ => drop(stored.rows.insert((family, Bytes::copy_from_slice(key)), value)),
+                }
+            }
             ControlFlow::Continue(())
         });
+        if scanned.is_err() {
+            return BTreeMap::new();
+        }
     }
-    rows
+    all
+}
+
+/// Keys of items begin with table (8 bytes), index number (2) and token (8); all others with their partition (8).
+fn owner(catalog: &Catalog, family: Family, key: &[u8]) -> Option<PartitionId> {
+    let number = |at: usize| Some(u64::from_be_bytes(*key.get(at..)?.first_chunk()?));
+    if family != Family::Items {
+        return number(0).map(PartitionId);
+    }
+    let (table, token) = (number(0)?, number(10)?);
+    let mut of_table = partitions(catalog).filter(|partition| partition.table.0 == table);
+    of_table
+        .find(|partition| (partition.tokens.first.0..=partition.tokens.last.0).contains(&token))
+        .map(|found| found.id)
 }

@@ -5,7 +5,8 @@ use crate::{
     cluster::Cluster,
     faults::{Kind, Planned, heal, torment},
     network::{Weather, Wires},
-    replicas::differences,
+    replicas::{compare, differences},
+    successors::{favour_returners, hand_round},
     swarm::{Mix, mix},
     world::World,
 };
@@ -192,7 +193,11 @@ async fn live(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> 
     for rate in rates {
         cluster.add(*rate).await?;
     }
+    let favouring = mix.favours_returners.then(|| tokio::spawn(favour_returners(cluster.clone())));
     torment(cluster.clone(), &mix.faults).await;
+    if let Some(favouring) = favouring {
+        favouring.abort();
+    }
     over.store(true, Ordering::Relaxed);
     world.note(|| "everything heals".to_owned());
     heal(cluster);
@@ -200,6 +205,15 @@ async fn live(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> 
     cluster.set_clocks_right();
     for client in clients {
         client.await.map_err(|error| format!("a client ended: {error}"))?;
+    }
+    // Now, as what a replica remembers only for a while may be forgotten by the end.
+    check_divergence(cluster)?;
+    read_last(cluster, workloads).await?;
+    if mix.hands_round {
+        if let Err(stuck) = hand_round(cluster, HEALED_WITHIN).await {
+            return Err(format!("{stuck}\n{}", standing(cluster).await));
+        }
+        read_last(cluster, workloads).await?;
     }
     settle(cluster, workloads).await
 }
@@ -267,8 +281,15 @@ fn unfinished(cluster: &Cluster) -> Vec<String> {
     waiting.filter(|(_, partitions)| !partitions.is_empty()).map(|(id, p)| format!("node {id}: {p:?}")).collect()
 }
 
-/// When all is healed, everything acknowledged can be read, and replicas are the same.
-async fn settle(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) -> Result<(), String> {
+fn check_divergence(cluster: &Cluster) -> Result<(), String> {
+    match compare(cluster).diverged.as_slice() {
+        [] => Ok(()),
+        diverged => Err(format!("replicas differ that have applied the same: {}", diverged.join("; "))),
+    }
+}
+
+/// When all is healed, everything acknowledged can be read.
+async fn read_last(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) -> Result<(), String> {
     let world = &cluster.world;
     for (at, running) in workloads.iter().enumerate() {
         let session = session(cluster, running, at, LAST_READER);
@@ -285,12 +306,19 @@ async fn settle(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) -> Result<()
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
     }
-    let settled_by = world.now() + HEALED_WITHIN;
+    Ok(())
+}
+
+/// In the end replicas are the same, and no transaction waits.
+async fn settle(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) -> Result<(), String> {
+    let world = &cluster.world;
+    let (settled_by, mut woken_at) = (world.now() + HEALED_WITHIN, world.now());
     loop {
         let (differences, unfinished) = (differences(cluster), unfinished(cluster));
         if differences.is_empty() && unfinished.is_empty() {
             return Ok(());
         }
+        check_divergence(cluster)?;
         if world.now() > settled_by {
             let standing = standing(cluster).await;
             return Err(match differences.is_empty() {
@@ -300,9 +328,13 @@ async fn settle(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) -> Result<()
         }
         // A node whose disk failed last may have stopped only now. And a replica that starts hears what it missed when its group wakes.
         heal(cluster);
-        for (at, running) in workloads.iter().enumerate() {
-            let _ = running.workload.last_reads(&session(cluster, running, at, LAST_READER)).await;
+        // As a rule an entry is on its way, and a moment is enough.
+        if world.now() > woken_at + Duration::from_secs(1) {
+            for (at, running) in workloads.iter().enumerate() {
+                let _ = running.workload.last_reads(&session(cluster, running, at, LAST_READER)).await;
+            }
+            woken_at = world.now();
         }
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        tokio::time::sleep(Duration::from_millis(130)).await;
     }
 }

@@ -25,6 +25,10 @@ pub struct Mix {
     pub cluster: AllSettings,
     /// How long rows stay unflushed at most.
     pub flush_most: Duration,
+    /// Whether replicas that were away or behind lead as soon as they have caught up.
+    pub favours_returners: bool,
+    /// Whether all partitions get other leaders in the end, and everything is read once more.
+    pub hands_round: bool,
 }
 
 /// The mix of a seed.
@@ -65,6 +69,8 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
         faults: plan(dice, settings.torment, &settings.kinds),
         cluster: vary(dice, &settings.cluster),
         flush_most: if dice.chance(300) { Duration::from_secs(60) } else { Duration::from_secs(5) },
+        favours_returners: later.chance(400),
+        hands_round: later.chance(150),
     }
 }
 
