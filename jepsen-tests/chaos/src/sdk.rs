@@ -209,6 +209,7 @@ impl SdkClient {
                 let reply = request.set_exclusive_start_key(after).send().await;
                 answered(reply, |reply| page(reply.items, reply.last_evaluated_key))
             }
+            PageOf::Index { .. } if strong => Err(Failure::Definite("the API has no such read".to_owned())),
             PageOf::Index { index } => {
                 let request = self.client.scan().table_name(table).index_name(index).set_limit(limit);
                 let reply = request.set_exclusive_start_key(after).send().await;

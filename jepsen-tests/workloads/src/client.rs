@@ -185,7 +185,7 @@ pub enum PageOf {
     Scan,
     /// A Query of one partition key: in the table, or in its local index.
     Query { pk: String, index: Option<String>, backward: bool },
-    /// A Scan of a global index.
+    /// A Scan of a global index. The API has no strong one: only the simulation carries that out, by asking leaders.
     Index { index: String },
 }
 

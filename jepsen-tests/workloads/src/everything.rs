@@ -14,12 +14,13 @@ use crate::{
         Answer, BoxFuture, Consistency, Expression, Failure, GLOBAL_INDEX, Item, LOCAL_INDEX, Operation, Padding,
         PageOf, Shape, TransactItem, Value,
     },
-    global_index::{Written, check_entries, compare, compare_added, entry, read_index},
+    global_index::{Written, add_and_look, check_added, check_entries, compare, compare_added, entry, read_index},
     history::Event,
     judging::{PerObject, item, number, text},
     keys::Keys,
     stream::{Reader, check_stream},
     workload::{Judgement, Session, Workload, make_tables},
+    writes,
 };
 use item::{Call, Expiring};
 use std::{
@@ -287,7 +288,7 @@ impl Workload for Everything {
     fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let operation = match session.below(200) {
-                0 => Operation::AddIndex { table: self.tables[0].clone() },
+                0 => return add_and_look(session, &self.tables[0]).await.unwrap_or_default(),
                 1 => Operation::DropIndex { table: self.tables[0].clone() },
                 2 => return self.make_again(session).await,
                 3..=6 => {
@@ -334,8 +335,9 @@ impl Workload for Everything {
         let mut judgement = Judgement::default();
         check_items(history, &self.tables[1], &mut judgement);
         check_stream(history, &self.tables[0], &mut judgement);
+        check_added(history, &mut judgement);
         for (at, event) in history.iter().enumerate() {
-            let writes = calls::writes(&event.operation);
+            let writes = writes::asked(&event.operation);
             let stays = match &event.operation {
                 Operation::TransactGet { gets } => gets.iter().all(|(table, _)| *table == self.tables[0]),
                 Operation::TransactWrite { .. } => writes.iter().all(|write| write.table() == self.tables[0]),

@@ -1,6 +1,8 @@
 //! Items under global indexes: at any moment an index has nothing that nobody wrote, and when all is quiet it is exactly the
 //! projection of the items. One index is there from the beginning, and a vector index; another one is added and dropped meanwhile.
 
+mod added;
+
 use crate::{
     client::{
         ADDED_INDEX, Answer, BoxFuture, Consistency, Expression, Failure, GLOBAL_INDEX, Item, NEAREST_MAX, Operation,
@@ -15,6 +17,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
 };
+
+pub(crate) use added::{add_and_look, check_added};
 
 /// Items in a collection at most.
 const SORTS: u64 = 4;
@@ -88,10 +92,7 @@ pub(crate) async fn entries(session: &Session, table: &str, index: &str) -> Resu
 
 /// Compares [`ADDED_INDEX`] with the items of its table, and adds it first if it is not there.
 pub(crate) async fn compare_added(session: &Session, table: &str, items: BTreeSet<Entry>) -> Result<(), Failure> {
-    // It may be there, or on its way; then this is refused.
-    if let Err(failure @ Failure::Unknown(_)) = session.call(Operation::AddIndex { table: table.to_owned() }).await {
-        return Err(failure);
-    }
+    add_and_look(session, table).await?;
     let keys = items.into_iter().map(|(pk, sk, grade, _)| (pk, sk, grade, None)).collect();
     compare(ADDED_INDEX, &keys, &entries(session, table, ADDED_INDEX).await?)
 }
@@ -142,7 +143,7 @@ impl Workload for GlobalIndexes {
             let sort = session.below(SORTS) as i64;
             let grade = Some(session.below(GRADES) as i64).filter(|_| session.below(4) > 0);
             let operation = match session.below(80) {
-                0 => Operation::AddIndex { table: self.table.clone() },
+                0 => return add_and_look(session, &self.table).await.unwrap_or_default(),
                 1 => Operation::DropIndex { table: self.table.clone() },
                 2..40 => self.put(key, sort, grade, value),
                 40..60 => self.regrade(key, sort, grade),
@@ -186,6 +187,7 @@ impl Workload for GlobalIndexes {
             }
         }
         check_entries(history, &written, &mut judgement);
+        check_added(history, &mut judgement);
         judgement
     }
 }
@@ -216,7 +218,10 @@ pub(crate) fn check_entries(history: &[Event], written: &Written<'_>, judgement:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{event, refused, sound};
+    use crate::{
+        client::TableStatus,
+        testing::{event, refused, sound, unknown},
+    };
 
     fn indexes() -> GlobalIndexes {
         GlobalIndexes::new("t".to_owned())
@@ -254,6 +259,22 @@ mod tests {
         refused(&indexes(), &[event(0, 9, put(1, Some(2), 10)), event(10, 19, read(&[(1, 2, 11)]))]);
         refused(&indexes(), &[event(0, 9, put(1, Some(2), 10)), event(10, 19, read(&[(2, 2, 10)]))]);
         refused(&indexes(), &[event(0, 9, read(&[(1, 2, 10)])), event(10, 19, put(1, Some(2), 10))]);
+    }
+
+    #[test]
+    fn an_index_that_can_be_read_has_what_was_there_before() {
+        let history = |between: Option<Event>, items: Vec<Item>| {
+            let add = (Operation::AddIndex { table: "t".to_owned() }, Answer::Table(TableStatus::Updating));
+            let look = (added::look("t"), Answer::Page { items, next: None });
+            let looked = [event(20, 29, add), event(30, 39, look)].map(|event| Event { group: 1, ..event });
+            [event(1, 9, put(1, Some(2), 10))].into_iter().chain(between).chain(looked).collect::<Vec<_>>()
+        };
+        let entry = |grade: i64| item([("pk", "collection 1".into()), ("sk", 1.into()), ("grade", grade.into())]);
+        sound(&indexes(), &history(None, vec![entry(2)]));
+        refused(&indexes(), &history(None, vec![entry(1)]));
+        refused(&indexes(), &history(None, Vec::new()));
+        sound(&indexes(), &history(Some(unknown(10, indexes().delete(1, 1))), Vec::new()));
+        sound(&indexes(), &history(Some(event(10, 25, put(1, Some(1), 11))), Vec::new()));
     }
 
     #[test]

@@ -28,6 +28,7 @@ pub mod transact_append;
 pub mod trigger;
 pub mod ttl;
 pub mod workload;
+mod writes;
 
 pub use client::{
     Answer, BoxFuture, Client, Consistency, Delivery, Expression, Failure, Item, MappingShape, Operation, Outcome,

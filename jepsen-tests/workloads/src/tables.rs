@@ -70,12 +70,16 @@ impl Tables {
             let _ = call(Operation::Put { table: named(), item, condition: None }).await;
         }
         let (of, consistency) = (PageOf::Scan, Consistency::Strong);
-        let _ = call(Operation::Page { table: named(), of, consistency, limit: None, after: None }).await;
+        let scan = Operation::Page { table: named(), of, consistency, limit: None, after: None };
+        let _ = call(scan.clone()).await;
         match call(Operation::DeleteTable { table: named() }).await {
             Ok(Answer::Table(_)) => {}
             _ => return None,
         }
-        self.wait(session, group, table, |outcome| *outcome == Ok(Answer::NoSuchTable)).await
+        self.wait(session, group, table, |outcome| *outcome == Ok(Answer::NoSuchTable)).await?;
+        // One look, at once: whichever node gets it may not have heard of the deletion.
+        let _ = call(scan).await;
+        Some(())
     }
 
     /// Looks at a table until it is so; `None`: it was not for long.
@@ -237,6 +241,10 @@ impl Name {
                 let key = (format!("{:?}", item.get("pk")), number(item, "sk").unwrap_or_default());
                 self.written.insert(key, is_done);
                 self.must_be_there(outcome.as_ref(), witnesses, judgement);
+            }
+            (Operation::Page { .. }, Some(Ok(Answer::Page { .. }))) if self.known == Known::Absent => {
+                let explanation = "a table was read after it was said to be gone".to_owned();
+                judgement.violate("a table that is deleted is gone", explanation, witnesses);
             }
             (Operation::Page { .. }, outcome) => {
                 self.must_be_there(outcome.as_ref(), witnesses, judgement);

@@ -1,7 +1,7 @@
 //! Clients of a simulated cluster. They stand outside of it: their messages to a node take time, and a node's death leaves them
 //! without an answer.
 
-use crate::{clock, cluster::Cluster, functions, wire, world::World};
+use crate::{clock, cluster::Cluster, functions, strong_door, wire, world::World};
 use bytes::Bytes;
 use stator_catalog::{BillingSpec, Change, TableSpec, TableStatus};
 use stator_gateway::Gateway;
@@ -50,6 +50,8 @@ impl Client {
             self.delay().await;
             return outcome;
         }
+        let gateway =
+            self.cluster.node(id).and_then(|node| strong_door::gateway_for(&node, &operation)).unwrap_or(gateway);
         let (api, body) = wire::request(&operation);
         let (sender, receiver) = oneshot::channel();
         let answering = async move {

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_accelerator::{Accelerator, Audience};
 use stator_catalog::{Catalog, Change, ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, Outcome, Secret};
-use stator_cluster::{Node, NodeParts};
+use stator_cluster::{Door, Node, NodeParts};
 use stator_environment::{DiskError, Environment};
 use stator_format::CLUSTER_FORMAT;
 use stator_gateway::{Authentication, Gateway, GatewayParts};
@@ -395,21 +395,27 @@ async fn end_removed(cluster: Weak<Cluster>) {
 async fn start(parts: NodeParts, settings: &AllSettings, world: Arc<World>) -> Result<Started, String> {
     let network = parts.network.clone();
     let functions = Arc::new(Functions::new(world));
-    let registry = Arc::new(Mutex::new(Registry::default()));
     let node = Node::start(parts, &mut Registry::default(), |_| ()).await.map_err(|error| error.to_string())?;
     Links::start(&node, network.clone(), &mut Registry::default());
     stator_jobs::start(&node, settings, functions, &mut Registry::default());
+    stator_accelerator::tell_caches(&node, &*network);
+    let accelerator =
+        Accelerator::start(&node, &network, stator_accelerator::Settings::default(), &mut Registry::default());
+    let gateway = gateway_of(&node, accelerator.door(Audience::Http));
+    Ok(Started { node, gateway })
+}
+
+/// A way into a node, whose commands go through this door.
+pub(crate) fn gateway_of(node: &Arc<Node>, door: Arc<dyn Door>) -> Arc<Gateway> {
     let settings = stator_gateway::Settings {
         authentication: Authentication::Anyone,
         request_time_max: NODE_WAIT,
         ..stator_gateway::Settings::default()
     };
     let ready: stator_gateway::Ready = Arc::new(|| Ok(()));
-    stator_accelerator::tell_caches(&node, &*network);
-    let accelerator =
-        Accelerator::start(&node, &network, stator_accelerator::Settings::default(), &mut Registry::default());
-    let (door, tables) = (accelerator.door(Audience::Http), node.clone());
-    let gateway = Gateway::new(GatewayParts {
+    let registry = Arc::new(Mutex::new(Registry::default()));
+    let tables = node.clone();
+    Gateway::new(GatewayParts {
         environment: node.environment().clone(),
         dax_door: door.clone(),
         accelerators: node.accelerators.clone(),
@@ -423,8 +429,7 @@ async fn start(parts: NodeParts, settings: &AllSettings, world: Arc<World>) -> R
         links: None,
         administrator: None,
         audit: None,
-    });
-    Ok(Started { node, gateway })
+    })
 }
 
 fn identity(place: &Place) -> ClusterIdentity {

@@ -122,6 +122,8 @@ fn page_of(of: &PageOf, body: &mut Json) -> Api {
     let (pk, index, backward) = match of {
         PageOf::Scan => return Api::Scan,
         PageOf::Index { index } => {
+            // The API refuses anything else: see `strong_door`.
+            body["ConsistentRead"] = json!(false);
             body["IndexName"] = json!(index);
             return Api::Scan;
         }
@@ -228,8 +230,10 @@ pub fn outcome(operation: &Operation, status: u16, body: &[u8]) -> Outcome {
     let kind = reply["__type"].as_str().unwrap_or_default();
     let said = reply["message"].as_str().unwrap_or_default();
     let of_index = matches!(operation, Operation::AddIndex { .. } | Operation::DropIndex { .. });
+    let reads_added = matches!(operation, Operation::Page { of: PageOf::Index { index }, .. } if index == ADDED_INDEX);
     match kind.rsplit('#').next().unwrap_or_default() {
-        "ResourceNotFoundException" if of_index => Ok(Answer::NoSuchIndex),
+        // A node that does not know yet that an index is dropped finds its partitions closed.
+        "ResourceNotFoundException" if of_index || reads_added => Ok(Answer::NoSuchIndex),
         "ResourceInUseException" | "LimitExceededException" if of_index => Err(Failure::Definite(reply.to_string())),
         "ValidationException" if said.contains("TimeToLive is already enabled") => Ok(Answer::Written(None)),
         "ValidationException" if of_index && said.contains("Duplicate index name") => {

@@ -5,6 +5,7 @@ use crate::{
     client::{Answer, Consistency, Item, Operation, PageOf, TransactItem},
     history::Event,
     judging::{number, text},
+    writes,
 };
 use std::ops::Range;
 
@@ -59,7 +60,7 @@ fn calls(event: &Event) -> Vec<OfItem> {
 }
 
 fn written(event: &Event) -> Vec<OfItem> {
-    let writes = writes(&event.operation).into_iter().enumerate();
+    let writes = writes::asked(&event.operation).into_iter().enumerate();
     let calls = writes.filter_map(|(place, write)| {
         let (held, left) = match event.answer() {
             Some(Answer::Written(left)) => (Some(true), left.clone()),
@@ -71,19 +72,6 @@ fn written(event: &Event) -> Vec<OfItem> {
         Some((name_of(write.table(), key(&write)), Call::Write { write, held, left }))
     });
     calls.collect()
-}
-
-/// What an operation writes and checks, the writes of single items included.
-pub(super) fn writes(operation: &Operation) -> Vec<TransactItem> {
-    match operation.clone() {
-        Operation::Put { table, item, condition } => vec![TransactItem::Put { table, item, condition }],
-        Operation::Update { table, key, update, condition } => {
-            vec![TransactItem::Update { table, key, update, condition }]
-        }
-        Operation::Delete { table, key, condition } => vec![TransactItem::Delete { table, key, condition }],
-        Operation::TransactWrite { writes, .. } => writes,
-        _ => Vec::new(),
-    }
 }
 
 /// A write by itself; of a check the read.
@@ -107,7 +95,7 @@ pub(super) fn key(write: &TransactItem) -> &Item {
 /// The seconds of expiry that may have come: those about the first that anybody wrote, by however much clocks are wrong. The others
 /// were written to be a day or decades away.
 pub(super) fn due_s(history: &[Event]) -> Range<i64> {
-    let seconds = history.iter().flat_map(|event| writes(&event.operation)).filter_map(|write| match &write {
+    let seconds = history.iter().flat_map(|event| writes::asked(&event.operation)).filter_map(|write| match &write {
         TransactItem::Put { item, .. } => number(item, "expires"),
         TransactItem::Update { update, .. } => number(&update.values, ":expires"),
         _ => None,

@@ -77,3 +77,10 @@ fn lost_tables_lost_items_and_revenants_are_refused() {
     refused(&tables(), &life(&[&first[..], &[create(), is(Active), scan(&[1])]].concat()));
     refused(&tables(), &life(&[&first[..], &[(create().0, Answer::TableInUse)]].concat()));
 }
+
+#[test]
+fn a_table_that_is_said_to_be_gone_cannot_be_read() {
+    let gone = [create(), is(TableStatus::Active), delete(), look(Answer::NoSuchTable)];
+    sound(&tables(), &life(&[&gone[..], &[(scan(&[]).0, Answer::NoSuchTable)]].concat()));
+    refused(&tables(), &life(&[&gone[..], &[scan(&[])]].concat()));
+}
