@@ -85,6 +85,7 @@ mod tests {
         let list: Item = [("pk".to_owned(), Value::from("a")), ("list".to_owned(), Value::from(vec![3, 4]))].into();
         let update = Expression::new("SET list = list_append(list, :new)", [(":new", Value::from(vec![4]))]);
         let event = |client, operation, started_us, outcome| Event {
+            latest_s: None,
             client,
             group: 0,
             operation,

@@ -102,7 +102,7 @@ mod tests {
         let history = History::with_listener(move |line| listener.write(line));
         let first = history.begin(1, 0, 10, operation());
         history.begin(2, 0, 20, operation());
-        history.end(first, 30, Ok(Answer::NoSuchTable));
+        history.end(first, 30, 0, Ok(Answer::NoSuchTable));
         file.close().expect("writable");
         let whole = read(&path).expect("readable");
         assert_eq!((whole.events, whole.broken_lines), (history.events(), 0));

@@ -246,6 +246,7 @@ mod tests {
     fn a_page_tells_verdict_faults_and_witnesses_and_needs_nothing_else() {
         let mut record = sound();
         let get = |at: u64| Event {
+            latest_s: None,
             client: at % 3,
             group: 0,
             operation: Operation::DescribeTable { table: "<b>bold</b>".to_owned() },

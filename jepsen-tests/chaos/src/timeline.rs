@@ -101,7 +101,15 @@ mod tests {
 
     fn event(started_us: u64, ended_us: u64, outcome: Outcome) -> Event {
         let operation = Operation::DescribeTable { table: "t".to_owned() };
-        Event { client: 0, group: 0, operation, started_us, ended_us: Some(ended_us), outcome: Some(outcome) }
+        Event {
+            client: 0,
+            group: 0,
+            operation,
+            started_us,
+            ended_us: Some(ended_us),
+            outcome: Some(outcome),
+            latest_s: None,
+        }
     }
 
     fn succeeded(started_us: u64, ended_us: u64) -> Event {

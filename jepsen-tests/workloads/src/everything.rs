@@ -357,33 +357,24 @@ fn check_items(history: &[Event], made_again: &str, judgement: &mut Judgement) {
     let drops = calls::drops(history, made_again);
     let all = calls::all(history);
     let written = all.iter().filter_map(|(at, (_, call))| {
-        let Call::Write { write, .. } = call else { return None };
-        let key = calls::key(write);
-        Some((call.value()?, (text(key, "pk")?, number(key, "sk")?, history[*at].started_us)))
+        let Call::Write { write, fate, .. } = call else { return None };
+        let (TransactItem::Put { item: key, .. } | TransactItem::Update { key, .. }) = write else { return None };
+        let value = writes::sets(write, "v").filter(|_| fate.may_have_effect())?;
+        Some((value, (text(key, "pk")?, number(key, "sk")?, history[*at].started_us)))
     });
     check_entries(history, &written.collect::<Written<'_>>(), judgement);
-    let mut items: BTreeMap<String, Vec<(usize, Call)>> = BTreeMap::new();
+    let (mut objects, mut dropped) = (PerObject::new(), BTreeSet::new());
     for (at, (name, call)) in all {
-        items.entry(name).or_default().push((at, call));
-    }
-    let mut objects = PerObject::new();
-    for (name, calls) in items {
-        // Since when each value may have expired: it was there when whoever saw it last began to look.
-        let mut since: BTreeMap<i64, (usize, u64)> = BTreeMap::new();
-        for (at, call) in calls {
-            if let Some(value) = call.value() {
-                since.insert(value, (at, history[at].started_us));
-            }
-            let by_us = history[at].ended_us.filter(|_| !call.is_open());
-            objects.add_between(&name, at, (history[at].started_us, by_us), call);
+        if let Some((when, expiry)) = calls::expiry(history, at, &call) {
+            objects.add_between(&name, at, when, expiry);
         }
-        for (value, (at, started_us)) in since {
-            objects.add_between(&name, at, (started_us, None), Call::Expire(value));
-        }
-        for (at, when) in drops.iter().filter(|_| name.starts_with(&format!("{made_again} "))) {
-            objects.add_between(&name, *at, *when, Call::Drop);
+        objects.add_between(&name, at, calls::when(&history[at], &call), call);
+        if name.starts_with(&format!("{made_again} ")) {
+            dropped.insert(name);
         }
     }
-    let promise = "an item is linearizable, refusals and expiry included";
-    objects.check(&Expiring { due_s: calls::due_s(history) }, promise, judgement);
+    for name in dropped {
+        drops.iter().for_each(|(at, when)| objects.add_between(&name, *at, *when, Call::Drop));
+    }
+    objects.check(&Expiring, "an item is linearizable, refusals and expiry included", judgement);
 }

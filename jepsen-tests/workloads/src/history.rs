@@ -18,6 +18,8 @@ pub struct Event {
     pub ended_us: Option<u64>,
     /// `None`: the run ended before.
     pub outcome: Option<Outcome>,
+    /// The [latest second](crate::Surroundings::latest_s) that the database may have believed in when the outcome came.
+    pub latest_s: Option<i64>,
 }
 
 impl Event {
@@ -29,6 +31,11 @@ impl Event {
     /// later.
     pub fn effective_by_us(&self) -> Option<u64> {
         self.ended_us.filter(|_| self.answer().is_some())
+    }
+
+    /// Whether it was over before that second can have come, by any clock that the database may go by.
+    pub fn is_before(&self, second: i64) -> bool {
+        self.latest_s.is_some_and(|latest_s| latest_s < second)
     }
 
     /// Whether it may have had an effect without anybody having been told.
@@ -43,7 +50,7 @@ impl Event {
 #[serde(rename_all = "snake_case")]
 pub enum Line {
     Begin { id: usize, client: u64, group: u64, at_us: u64, operation: Operation },
-    End { id: usize, at_us: u64, outcome: Outcome },
+    End { id: usize, at_us: u64, latest_s: Option<i64>, outcome: Outcome },
 }
 
 type Listener = Box<dyn Fn(&Line) + Send + Sync>;
@@ -86,8 +93,15 @@ impl History {
 
     /// An operation is sent. Gives its number.
     pub fn begin(&self, client: u64, group: u64, at_us: u64, operation: Operation) -> usize {
-        let event =
-            Event { client, group, operation: operation.clone(), started_us: at_us, ended_us: None, outcome: None };
+        let event = Event {
+            client,
+            group,
+            operation: operation.clone(),
+            started_us: at_us,
+            ended_us: None,
+            outcome: None,
+            latest_s: None,
+        };
         let id = {
             let mut state = self.state();
             state.events.push(event);
@@ -98,12 +112,14 @@ impl History {
     }
 
     /// Its outcome is there.
-    pub fn end(&self, id: usize, at_us: u64, outcome: Outcome) {
+    pub fn end(&self, id: usize, at_us: u64, latest_s: i64, outcome: Outcome) {
+        let latest_s = Some(latest_s);
         if let Some(event) = self.state().events.get_mut(id) {
             event.ended_us = Some(at_us);
             event.outcome = Some(outcome.clone());
+            event.latest_s = latest_s;
         }
-        self.tell(&Line::End { id, at_us, outcome });
+        self.tell(&Line::End { id, at_us, latest_s, outcome });
     }
 
     /// Everything so far. An event's place is its number.
@@ -138,13 +154,22 @@ pub fn events_of(lines: impl IntoIterator<Item = Line>) -> Vec<Event> {
     for line in lines {
         match line {
             Line::Begin { id, client, group, at_us, operation } => {
-                let event = Event { client, group, operation, started_us: at_us, ended_us: None, outcome: None };
+                let event = Event {
+                    client,
+                    group,
+                    operation,
+                    started_us: at_us,
+                    ended_us: None,
+                    outcome: None,
+                    latest_s: None,
+                };
                 events.insert(id, event);
             }
-            Line::End { id, at_us, outcome } => {
+            Line::End { id, at_us, latest_s, outcome } => {
                 if let Some(event) = events.get_mut(&id) {
                     event.ended_us = Some(at_us);
                     event.outcome = Some(outcome);
+                    event.latest_s = latest_s;
                 }
             }
         }
@@ -176,8 +201,8 @@ mod tests {
             Operation::CreateTable { table, shape: Shape::LocallyIndexed },
         ];
         let ids: Vec<usize> = operations.into_iter().map(|operation| history.begin(7, 0, 1, operation)).collect();
-        history.end(ids[0], 2, Err(Failure::Unknown("no answer".to_owned())));
-        history.end(ids[1], 3, Ok(Answer::Item(Some(key))));
+        history.end(ids[0], 2, 100, Err(Failure::Unknown("no answer".to_owned())));
+        history.end(ids[1], 3, 100, Ok(Answer::Item(Some(key))));
         let lines = lines.lock().unwrap();
         let read = events_of(lines.iter().map(|line| serde_json::from_str(line).unwrap()));
         assert_eq!(read, history.events());

@@ -1,5 +1,5 @@
 //! Items that expire: each is written with a few seconds to live and renewed for a day at about the moment in which it expires.
-//! Either it had left by then, or it stays.
+//! Either it had left by then, or it stays. None leaves before its second.
 //!
 //! A day is longer than clocks are set forward here, so that no clock excuses an item that left early.
 
@@ -72,9 +72,12 @@ impl Workload for Expiries {
             if session.below(4) == 0 {
                 return;
             }
-            // Deletion comes within a second or so of it, and so does this.
-            let until = (expires - session.surroundings.wall_s()).max(0) as u64 * 1_000 + session.below(1_200);
-            session.surroundings.sleep(Duration::from_millis(until)).await;
+            // One look comes about before its second. Deletion comes within a second or so of that, and so does the renewal.
+            let left_ms = (expires - session.surroundings.wall_s()).max(0) as u64 * 1_000;
+            let look_ms = left_ms.saturating_sub(session.below(1_500));
+            session.surroundings.sleep(Duration::from_millis(look_ms)).await;
+            let _ = session.call(self.read(key)).await;
+            session.surroundings.sleep(Duration::from_millis(left_ms - look_ms + session.below(1_200))).await;
             let _ = session.call(self.renew(key, session.surroundings.wall_s() + DAY_S)).await;
             for _ in 0..3 {
                 session.surroundings.sleep(Duration::from_millis(session.below(600))).await;
@@ -122,6 +125,7 @@ impl Workload for Expiries {
 }
 
 const STAYS: &str = "an item that was renewed stays";
+const EARLY: &str = "no item leaves before its second";
 const LEAVES: &str = "an item that has left does not come back";
 
 /// What is known of an item, which one client alone writes and reads, one operation after the other.
@@ -145,13 +149,13 @@ impl Life {
         match (&event.operation, event.answer()) {
             (Operation::Put { .. }, Some(Answer::Written(_))) => self.made = Some(at),
             (Operation::Update { .. }, Some(Answer::Written(_))) => self.is_there(true, at, judgement),
-            (Operation::Update { .. }, Some(Answer::ConditionFailed)) => self.is_gone(at, judgement),
+            (Operation::Update { .. }, Some(Answer::ConditionFailed)) => self.is_gone(at, event, judgement),
             (Operation::Get { .. }, Some(Answer::Item(found))) => match found {
                 Some(found) => {
                     let expires = number(found, "expires").unwrap_or_default();
                     self.is_there(expires > self.expires + LONG_S, at, judgement);
                 }
-                None => self.is_gone(at, judgement),
+                None => self.is_gone(at, event, judgement),
             },
             _ => {}
         }
@@ -166,10 +170,14 @@ impl Life {
         }
     }
 
-    fn is_gone(&mut self, at: usize, judgement: &mut Judgement) {
+    fn is_gone(&mut self, at: usize, event: &Event, judgement: &mut Judgement) {
         if let Some(renewed) = self.renewed {
             judgement.violate(STAYS, "it was renewed for a day, and is gone".to_owned(), vec![renewed, at]);
-        } else if self.made.is_some() {
+        } else if let Some(made) = self.made {
+            if event.is_before(self.expires) {
+                let explanation = format!("it expires at {}, and is gone by {:?}", self.expires, event.latest_s);
+                judgement.violate(EARLY, explanation, vec![made, at]);
+            }
             // One that may come late has not left.
             self.left.get_or_insert(at);
         }
@@ -179,7 +187,7 @@ impl Life {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{event, failed, refused, sound, unknown};
+    use crate::testing::{by_second, event, failed, refused, sound, unknown};
 
     fn expiries() -> Expiries {
         Expiries::new("t".to_owned())
@@ -219,6 +227,13 @@ mod tests {
         let lost = unknown(10, expiries().renew(1, 100 + DAY_S));
         let seen = event(20, 29, read(Some(100 + DAY_S)));
         refused(&expiries(), &[event(0, 9, put()), lost, seen, event(30, 39, read(None))]);
+    }
+
+    #[test]
+    fn what_leaves_before_its_second_is_refused() {
+        let gone_by = |second| [event(0, 9, put()), by_second(second, event(10, 19, read(None)))];
+        sound(&expiries(), &gone_by(100));
+        refused(&expiries(), &gone_by(99));
     }
 
     #[test]

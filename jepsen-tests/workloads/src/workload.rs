@@ -63,6 +63,11 @@ pub trait Surroundings: Send + Sync {
     fn now_us(&self) -> u64;
     /// Seconds since 1970, as a clock has them that is right.
     fn wall_s(&self) -> i64;
+    /// The latest second that the database may believe in by now. Unless an instrument knows better, half a day ahead: further than
+    /// any sets most clocks.
+    fn latest_s(&self) -> i64 {
+        self.wall_s() + 12 * 60 * 60
+    }
     fn sleep(&self, duration: Duration) -> BoxFuture<'_, ()>;
 }
 
@@ -85,7 +90,7 @@ impl Session {
     pub async fn call_in(&self, group: u64, operation: Operation) -> Outcome {
         let id = self.history.begin(self.number, group, self.surroundings.now_us(), operation.clone());
         let outcome = self.client.call(operation).await;
-        self.history.end(id, self.surroundings.now_us(), outcome.clone());
+        self.history.end(id, self.surroundings.now_us(), self.surroundings.latest_s(), outcome.clone());
         outcome
     }
 

@@ -19,6 +19,7 @@ pub mod shrink;
 pub mod soak;
 mod strong_door;
 mod successors;
+mod surroundings;
 pub mod swarm;
 pub mod tasks;
 pub mod throttling;

@@ -7,6 +7,7 @@ use crate::{
     network::{Weather, Wires},
     replicas::{compare, differences},
     successors::{favour_returners, hand_round},
+    surroundings::RunSurroundings,
     swarm::{Mix, mix},
     world::World,
 };
@@ -110,6 +111,7 @@ const LAST_READER: u64 = SESSIONS_MAX - 1;
 struct Running {
     workload: Box<dyn Workload>,
     history: Arc<History>,
+    surroundings: Arc<RunSurroundings>,
 }
 
 async fn unfold(seed: u64, settings: &RunSettings) -> Outcome {
@@ -118,11 +120,12 @@ async fn unfold(seed: u64, settings: &RunSettings) -> Outcome {
     if let Some(only) = &settings.only_faults {
         mix.faults = only.iter().filter_map(|at| mix.faults.get(*at).copied()).collect();
     }
+    let surroundings = Arc::new(RunSurroundings::new(world.clone(), &mix));
     let workloads: Vec<Arc<Running>> = mix
         .workloads
         .iter()
         .filter_map(|name| stator_workloads::by_name(name, ""))
-        .map(|workload| Arc::new(Running { workload, history: Arc::default() }))
+        .map(|workload| Arc::new(Running { workload, history: Arc::default(), surroundings: surroundings.clone() }))
         .collect();
     let wires = Wires::new(world.clone(), Weather::default());
     let cluster = Cluster::with_flushes(world.clone(), wires, mix.cluster.clone(), mix.flush_most);
@@ -261,7 +264,7 @@ fn session(cluster: &Arc<Cluster>, running: &Running, at: usize, number: u64) ->
     Session {
         number,
         client: Arc::new(Client { cluster: cluster.clone(), number }),
-        surroundings: cluster.world.clone(),
+        surroundings: running.surroundings.clone(),
         history: running.history.clone(),
     }
 }

@@ -1,13 +1,12 @@
 //! A history as what was done to each item.
 
-use super::{DAY_S, LONG_AGO_S, SORTS, item::Call};
+use super::{LONG_AGO_S, SORTS, item::Call};
 use crate::{
     client::{Answer, Consistency, Item, Operation, PageOf, TransactItem},
     history::Event,
     judging::{number, text},
-    writes,
+    writes::{self, Fate},
 };
-use std::ops::Range;
 
 /// A call, and the name of the item that it is about.
 type OfItem = (String, Call);
@@ -60,18 +59,22 @@ fn calls(event: &Event) -> Vec<OfItem> {
 }
 
 fn written(event: &Event) -> Vec<OfItem> {
-    let writes = writes::asked(&event.operation).into_iter().enumerate();
-    let calls = writes.filter_map(|(place, write)| {
-        let (held, left) = match event.answer() {
-            Some(Answer::Written(left)) => (Some(true), left.clone()),
-            Some(Answer::ConditionFailed) => (Some(false), None),
-            Some(Answer::Cancelled(codes)) if codes.get(place)? == "ConditionalCheckFailed" => (Some(false), None),
-            None if event.is_unknown() && !matches!(write, TransactItem::Check { .. }) => (None, None),
-            _ => return None,
-        };
-        Some((name_of(write.table(), key(&write)), Call::Write { write, held, left }))
-    });
-    calls.collect()
+    let left = if let Some(Answer::Written(left)) = event.answer() { left.clone() } else { None };
+    let says_something = |(write, fate): &(TransactItem, Fate)| match fate {
+        Fate::Refused => false,
+        Fate::Unknown => !matches!(write, TransactItem::Check { .. }),
+        _ => true,
+    };
+    let call = |(write, fate): (TransactItem, Fate)| {
+        (name_of(write.table(), &writes::key(&write)), Call::Write { write, fate, left: left.clone() })
+    };
+    writes::of(event).into_iter().filter(says_something).map(call).collect()
+}
+
+/// When a call has happened.
+pub(super) fn when(event: &Event, call: &Call) -> When {
+    let is_open = matches!(call, Call::Write { fate: Fate::Unknown, .. });
+    (event.started_us, event.ended_us.filter(|_| !is_open))
 }
 
 /// A write by itself; of a check the read.
@@ -84,24 +87,13 @@ pub(super) fn alone(write: TransactItem) -> Operation {
     }
 }
 
-/// The attributes of a write that has the key among them.
-pub(super) fn key(write: &TransactItem) -> &Item {
-    match write {
-        TransactItem::Put { item, .. } => item,
-        TransactItem::Update { key, .. } | TransactItem::Delete { key, .. } | TransactItem::Check { key, .. } => key,
-    }
-}
-
-/// The seconds of expiry that may have come: those about the first that anybody wrote, by however much clocks are wrong. The others
-/// were written to be a day or decades away.
-pub(super) fn due_s(history: &[Event]) -> Range<i64> {
-    let seconds = history.iter().flat_map(|event| writes::asked(&event.operation)).filter_map(|write| match &write {
-        TransactItem::Put { item, .. } => number(item, "expires"),
-        TransactItem::Update { update, .. } => number(&update.values, ":expires"),
-        _ => None,
-    });
-    let first = seconds.filter(|second| *second > LONG_AGO_S).min().unwrap_or_default();
-    first - DAY_S / 2..first + DAY_S / 2
+/// The expiry that a write may lead to, and from when on: not before its second can have come.
+pub(super) fn expiry(history: &[Event], at: usize, call: &Call) -> Option<(When, Call)> {
+    let Call::Write { write, fate, .. } = call else { return None };
+    let second = writes::sets(write, "expires").filter(|second| fate.may_have_effect() && *second > LONG_AGO_S)?;
+    let too_early_us = history.iter().filter(|event| event.is_before(second)).filter_map(|event| event.ended_us).max();
+    let from_us = too_early_us.map_or(0, |too_early_us| too_early_us + 1).max(history[at].started_us);
+    Some(((from_us, None), Call::Expire(second)))
 }
 
 /// When each deletion of a table may have taken its items away: from when on, and by when. That is known once the name could be had

@@ -3,6 +3,7 @@
 use crate::{
     client::{Expression, Item, TransactItem, Value},
     judging::number,
+    writes::Fate,
 };
 use stator_linearizability::Model;
 use std::sync::Arc;
@@ -12,45 +13,21 @@ use std::sync::Arc;
 pub(super) enum Call {
     Write {
         write: TransactItem,
-        /// Whether its condition held; `None`: nobody knows, and it may have had no effect.
-        held: Option<bool>,
+        fate: Fate,
         /// The item as the answer shows it, if it does.
         left: Option<Item>,
     },
     Read(Option<Item>),
     /// It was not in an index on `grade`.
     Ungraded,
-    /// Time to live takes the item away while it has this value.
+    /// Time to live takes the item away while it expires at this second.
     Expire(i64),
     /// Its table was deleted.
     Drop,
 }
 
-impl Call {
-    /// Whether it may happen later than its answer, or never.
-    pub fn is_open(&self) -> bool {
-        matches!(self, Call::Write { held: None, .. })
-    }
-
-    /// The value that the item had at a moment of the call.
-    pub fn value(&self) -> Option<i64> {
-        match self {
-            Call::Read(Some(item)) => number(item, "v"),
-            Call::Write { write: TransactItem::Put { item, .. }, held: Some(true) | None, .. } => number(item, "v"),
-            Call::Write { write: TransactItem::Update { update, .. }, held: Some(true) | None, .. } => {
-                number(&update.values, ":v")
-            }
-            _ => None,
-        }
-    }
-}
-
 /// The item, missing at first.
-pub(super) struct Expiring {
-    /// The seconds since 1970 that have come, or may seem to have by wrong clocks, in the whole history. What expired before the first
-    /// of them did so too long ago to be deleted.
-    pub due_s: std::ops::Range<i64>,
-}
+pub(super) struct Expiring;
 
 impl Model for Expiring {
     type Call = Call;
@@ -63,24 +40,20 @@ impl Model for Expiring {
     fn step(&self, state: &Self::State, call: &Call) -> Option<Self::State> {
         let item = state.as_deref();
         match call {
-            Call::Write { write, held, left } => {
+            Call::Write { write, fate, left } => {
                 let holds = condition(write).is_none_or(|condition| holds(condition, item));
-                if held.is_some_and(|held| held != holds) {
-                    return None;
-                }
-                if !holds {
-                    // Without an answer it need not be thought of: it changes nothing.
-                    return held.map(|_| state.clone());
-                }
                 let after = written(write, item);
-                (left.is_none() || *left == after).then(|| after.map(Arc::new))
+                match fate {
+                    Fate::Done | Fate::Unknown => {
+                        (holds && (left.is_none() || *left == after)).then(|| after.map(Arc::new))
+                    }
+                    Fate::ConditionFailed => (!holds).then(|| state.clone()),
+                    Fate::Refused => Some(state.clone()),
+                }
             }
             Call::Read(seen) => (seen.as_ref() == item).then(|| state.clone()),
             Call::Ungraded => item.is_none_or(|item| !item.contains_key("grade")).then(|| state.clone()),
-            Call::Expire(value) => {
-                let is_due = |item: &Item| number(item, "expires").is_some_and(|second| self.due_s.contains(&second));
-                item.is_some_and(|item| number(item, "v") == Some(*value) && is_due(item)).then_some(None)
-            }
+            Call::Expire(second) => item.is_some_and(|item| number(item, "expires") == Some(*second)).then_some(None),
             Call::Drop => Some(None),
         }
     }

@@ -1,7 +1,7 @@
 //! Histories by hand: what is sound, and each way in which an answer could contradict others.
 
 use super::*;
-use crate::testing::{event, refused, sound, unknown};
+use crate::testing::{by_second, event, refused, sound, unknown};
 
 const PLACE: Place = (0, 1);
 /// In the table that is made again.
@@ -49,11 +49,12 @@ fn transaction(codes: &[&str]) -> (Operation, Answer) {
     (Operation::TransactWrite { writes, token: None }, Answer::Cancelled(codes))
 }
 
-/// A history without the stream, which would have to tell it all.
+/// A history without the stream, which would have to tell it all. The first items are due, unless an event says otherwise.
 #[track_caller]
 fn judge(history: &[Event], is_sound: bool) {
     let mut judgement = Judgement::default();
-    check_items(history, &workload().tables[1], &mut judgement);
+    let in_time = |event: &Event| by_second(event.latest_s.unwrap_or(SOON_S), event.clone());
+    check_items(&history.iter().map(in_time).collect::<Vec<_>>(), &workload().tables[1], &mut judgement);
     assert_eq!(judgement.holds(), is_sound, "{judgement:#?}");
 }
 
@@ -78,8 +79,11 @@ fn an_item_may_leave_when_it_is_due_and_not_before() {
     let due = event(0, 9, done(put(1, SOON_S, None)));
     judge(&[due.clone(), event(10, 19, read(Some(new(1, SOON_S)))), event(20, 29, read(None))], true);
     judge(&[due.clone(), event(10, 19, read(None)), event(20, 29, read(Some(new(1, SOON_S))))], false);
+    let gone_by = |second| by_second(second, event(20, 29, read(None)));
+    judge(&[due.clone(), gone_by(SOON_S)], true);
+    judge(&[due.clone(), gone_by(SOON_S - 1)], false);
     for expires in [LONG_AGO_S, SOON_S + DAY_S] {
-        judge(&[due.clone(), event(10, 19, done(put(2, expires, None))), event(20, 29, read(None))], false);
+        judge(&[due.clone(), event(10, 19, done(put(2, expires, None))), gone_by(SOON_S)], false);
     }
 }
 
