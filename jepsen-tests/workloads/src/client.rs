@@ -352,6 +352,8 @@ pub struct Record {
     pub keys: Item,
     pub old: Option<Item>,
     pub new: Option<Item>,
+    /// `Type` and `PrincipalId` of `userIdentity`.
+    pub identity: Option<(String, String)>,
 }
 
 impl Operation {

@@ -1,6 +1,7 @@
 //! Items under a stream: whoever reads its shards, parents before children, sees every write once and in order. The images of an
 //! item's records chain from one to the next and end with the item; of a transaction there are all records or none.
 
+mod authors;
 mod reader;
 
 use crate::{
@@ -111,6 +112,7 @@ pub(crate) fn check_stream(history: &[Event], table: &str, judgement: &mut Judge
     check_images(&seen, judgement);
     check_writes(history, table, &seen, judgement);
     check_items(history, table, &seen, judgement);
+    authors::check_authors(history, table, &seen, judgement);
 }
 
 const PARENTS: &str = "a child is listed behind its parent, which is closed";

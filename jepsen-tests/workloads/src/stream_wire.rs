@@ -61,13 +61,15 @@ fn read_shard(json: &Json) -> Option<Shard> {
 }
 
 fn read_record(json: &Json) -> Option<Record> {
-    let change = &json["dynamodb"];
+    let (change, user) = (&json["dynamodb"], &json["userIdentity"]);
+    let identity = if user.is_null() { None } else { Some((text(&user["Type"])?, text(&user["PrincipalId"])?)) };
     Some(Record {
         sequence: text(&change["SequenceNumber"])?,
         kind: text(&json["eventName"])?,
         keys: read_item(&change["Keys"])?,
         old: read_optional(&change["OldImage"])?,
         new: read_optional(&change["NewImage"])?,
+        identity,
     })
 }
 

@@ -1,7 +1,7 @@
 //! Histories by hand: what a sound stream shows, and each way in which it could be wrong.
 
 use super::*;
-use crate::testing::{event, refused, sound, unknown};
+use crate::testing::{by_second, event, refused, sound, unknown};
 
 fn streams() -> Streams {
     Streams::new("t".to_owned())
@@ -29,7 +29,7 @@ fn record(number: u64, old: i64, new: i64) -> Record {
         _ => "MODIFY",
     };
     let (old, new) = (image(old), image(new));
-    Record { sequence: sequence(number), kind: kind.to_owned(), keys: key_item(1), old, new }
+    Record { sequence: sequence(number), kind: kind.to_owned(), keys: key_item(1), old, new, identity: None }
 }
 
 fn begin(shard: &str, iterator: &str, after: Option<u64>) -> (Operation, Answer) {
@@ -158,4 +158,23 @@ fn halves_of_transactions_are_refused() {
         [half, vec![event(40, 49, begin("z", "z0", None)), event(50, 59, records("z0", &[other], None))]].concat();
     sound(&streams(), &[vec![transact(0)], whole].concat());
     sound(&streams(), &[transact(0)]);
+}
+
+#[test]
+fn a_removal_names_who_made_it() {
+    let service = || Some(("Service".to_owned(), "dynamodb.amazonaws.com".to_owned()));
+    let history = |identity, is_deleted: bool, second| {
+        let expiring = item([("pk", "item 1".into()), ("v", 5.into()), ("expires", 100.into())]);
+        let made = Record { new: Some(expiring.clone()), ..record(1, 0, 5) };
+        let removed = Record { old: Some(expiring.clone()), identity, ..record(2, 5, 0) };
+        let mut events = vec![written(Operation::Put { table: "t".to_owned(), item: expiring, condition: None })];
+        events.extend(is_deleted.then(|| written(streams().delete(1))));
+        events.extend([begin("a", "a0", None), records("a0", &[made, removed], None)]);
+        at(events).into_iter().map(|event| by_second(second, event)).collect::<Vec<_>>()
+    };
+    sound(&streams(), &history(service(), false, 100));
+    sound(&streams(), &history(None, true, 99));
+    refused(&streams(), &history(None, false, 100));
+    refused(&streams(), &history(service(), true, 99));
+    refused(&streams(), &history(Some(("Service".to_owned(), "another".to_owned())), false, 100));
 }
