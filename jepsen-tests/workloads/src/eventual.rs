@@ -1,4 +1,5 @@
-//! Eventually consistent reads: they see only what was written, and how old it was is measured.
+//! Eventually consistent reads: they see only what was written, and how old it was is measured. After some quiet seconds they are not
+//! old at all.
 
 use crate::{
     client::{Answer, BoxFuture, Consistency, Failure, Operation, Shape},
@@ -62,6 +63,10 @@ impl Workload for Eventual {
         })
     }
 
+    fn quiet_reads(&self) -> Vec<Operation> {
+        self.keys.used().into_iter().map(|key| self.read(key, Consistency::Eventual)).collect()
+    }
+
     fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             // The strong one wakes a partition that sleeps, so that replicas which were down hear what they missed.
@@ -94,7 +99,9 @@ impl Workload for Eventual {
                     }
                 }
             };
-            if let Some(most) = self.age_ms_max.filter(|most| age > *most) {
+            // Only the quiet reads are a group.
+            let age_ms_max = if event.group > 0 { Some(0.0) } else { self.age_ms_max };
+            if let Some(most) = age_ms_max.filter(|most| age > *most) {
                 let explanation = format!("{seen:?} was read, which had been overwritten for {age} ms, at most {most}");
                 judgement.violate("a read is as new as was promised", explanation, vec![at]);
             }
@@ -169,6 +176,15 @@ mod tests {
         assert_eq!(judgement.figures["stale_reads"], 1.0);
         assert_eq!(judgement.figures["staleness_max_ms"], 5.0);
         sound(&eventual(), &[unknown(0, write(1).0), event(10, 19, read(1))]);
+    }
+
+    #[test]
+    fn an_old_value_is_refused_when_all_was_quiet() {
+        let quiet = |value| Event { group: 1, ..event(30, 39, read(value)) };
+        let history = |value| [event(0, 9, write(1)), event(10, 19, write(2)), unknown(20, write(3).0), quiet(value)];
+        refused(&eventual(), &history(1));
+        sound(&eventual(), &history(2));
+        sound(&eventual(), &history(3));
     }
 
     #[test]

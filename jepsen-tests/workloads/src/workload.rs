@@ -48,6 +48,12 @@ pub trait Workload: Send + Sync {
     /// One turn of one client: an operation, or a few that belong together. Failures are in the history.
     fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()>;
 
+    /// Eventual reads that must see the last values when all has been healed and quiet for some seconds. An instrument that can sends
+    /// them to each node, as a group, before the last reads.
+    fn quiet_reads(&self) -> Vec<Operation> {
+        Vec::new()
+    }
+
     /// Reads everything once more when all faults are healed. An error: not everything could be read, so try again later.
     fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>>;
 

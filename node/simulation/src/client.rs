@@ -18,6 +18,8 @@ pub const NODE_WAIT: Duration = Duration::from_secs(4);
 pub struct Client {
     pub cluster: Arc<Cluster>,
     pub number: u64,
+    /// The one node that it asks; `None`: each time another.
+    pub node: Option<NodeId>,
 }
 
 impl Client {
@@ -25,7 +27,7 @@ impl Client {
     fn choose(&self) -> Option<(NodeId, Arc<Gateway>)> {
         let nodes = self.cluster.nodes();
         let at = self.cluster.world.throw(|dice| dice.below(nodes.len() as u64)) as usize;
-        let node = *nodes.get(at)?;
+        let node = self.node.or(nodes.get(at).copied())?;
         Some((node, self.cluster.gateway(node)?))
     }
 

@@ -27,6 +27,9 @@ use tokio::runtime::{Builder, RngSeed, Runtime};
 /// After all faults are healed everything must be readable, and replicas equal, within this time.
 const HEALED_WITHIN: Duration = Duration::from_secs(60);
 
+/// After so long without faults and requests no replica answers with an old value. Several elections fit into it, on slow clocks.
+const QUIET: Duration = Duration::from_secs(10);
+
 /// What a run is made of, beside its seed.
 #[derive(Clone, Debug)]
 pub struct RunSettings {
@@ -172,7 +175,7 @@ async fn live(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> 
     cluster.add(*rates.next().unwrap_or(&1.0)).await?;
     let world = cluster.world.clone();
     for running in workloads {
-        let client = Client { cluster: cluster.clone(), number: 0 };
+        let client = Client { cluster: cluster.clone(), number: 0, node: None };
         make_tables(&client, &*world, &running.workload.tables()).await?;
         for (table, promise) in running.workload.promises() {
             accelerate(cluster, table, asked(promise)).await?;
@@ -211,6 +214,7 @@ async fn live(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> 
     }
     // Now, as what a replica remembers only for a while may be forgotten by the end.
     check_divergence(cluster)?;
+    read_quietly(cluster, workloads).await;
     read_last(cluster, workloads).await?;
     if mix.hands_round {
         if let Err(stuck) = hand_round(cluster, HEALED_WITHIN).await {
@@ -263,7 +267,7 @@ fn session(cluster: &Arc<Cluster>, running: &Running, at: usize, number: u64) ->
     let number = number + SESSIONS_MAX * at as u64;
     Session {
         number,
-        client: Arc::new(Client { cluster: cluster.clone(), number }),
+        client: Arc::new(Client { cluster: cluster.clone(), number, node: None }),
         surroundings: running.surroundings.clone(),
         history: running.history.clone(),
     }
@@ -288,6 +292,34 @@ fn check_divergence(cluster: &Cluster) -> Result<(), String> {
     match compare(cluster).diverged.as_slice() {
         [] => Ok(()),
         diverged => Err(format!("replicas differ that have applied the same: {}", diverged.join("; "))),
+    }
+}
+
+/// Asks each node for what eventual reads see after a quiet time, before a strong read has woken any group.
+async fn read_quietly(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) {
+    for (at, running) in workloads.iter().enumerate() {
+        let reads = running.workload.quiet_reads();
+        if reads.is_empty() {
+            continue;
+        }
+        // A sync that began on a hanging disk outlasts the healing, and so does the fault.
+        let by = cluster.world.now() + HEALED_WITHIN;
+        let is_syncing = |id| cluster.disk(id, |disk| disk.log.waiting() > 0) == Some(true);
+        for id in cluster.nodes() {
+            while is_syncing(id) && cluster.world.now() < by {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        }
+        tokio::time::sleep(QUIET).await;
+        let (anywhere, group) = (session(cluster, running, at, LAST_READER), running.history.new_group());
+        for node in cluster.nodes() {
+            let client = Arc::new(Client { cluster: cluster.clone(), number: anywhere.number, node: Some(node) });
+            let session = Session { client, ..anywhere.clone() };
+            for read in &reads {
+                // Its outcome is in the history.
+                let _ = session.call_in(group, read.clone()).await;
+            }
+        }
     }
 }
 
