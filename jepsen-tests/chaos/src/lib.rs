@@ -31,6 +31,7 @@ mod regions;
 pub mod report;
 pub mod run;
 pub mod sdk;
+mod statements;
 pub mod timeline;
 mod triggers;
 pub mod verdict;

@@ -21,7 +21,7 @@ use stator_workloads::{
         ADDED_INDEX, Answer, BoxFuture, Client, Consistency, Expression, Failure, GLOBAL_INDEX, Item, LOCAL_INDEX,
         NEAREST_MAX, Operation, Outcome, PageOf, Shape, TableStatus, TransactItem, VECTOR_INDEX, Value,
     },
-    stream_wire,
+    item_wire, stream_wire,
 };
 use std::{collections::HashMap, error::Error as StdError, fmt::Debug, time::Duration};
 
@@ -170,6 +170,9 @@ impl SdkClient {
             | Operation::Shards { .. }
             | Operation::ShardIterator { .. }
             | Operation::Records { .. } => self.of_stream(&operation).await,
+            Operation::BatchWrite { .. } | Operation::BatchGet { .. } | Operation::Statement(_) => {
+                self.batch_or_statement(&operation).await
+            }
             Operation::Map { table, mapping } => self.map(&table, mapping).await,
             Operation::Deliveries { table } => self.deliveries(&table).await,
             Operation::DeleteTable { table } => {
@@ -320,7 +323,9 @@ fn transact_item(write: TransactItem) -> TransactWriteItem {
 }
 
 /// The codes of a cancelled transaction's reasons; `None`: it failed otherwise.
-fn cancelled<E: ProvideErrorMetadata + StdError + Send + Sync + 'static>(error: &SdkError<E>) -> Option<Vec<String>> {
+pub(crate) fn cancelled<E: ProvideErrorMetadata + StdError + Send + Sync + 'static>(
+    error: &SdkError<E>,
+) -> Option<Vec<String>> {
     let SdkError::ServiceError(service) = error else { return None };
     if service.err().code() != Some("TransactionCanceledException") {
         return None;
@@ -354,7 +359,8 @@ fn failed<E: ProvideErrorMetadata + StdError + Debug + Send + Sync + 'static>(er
     let code = service.err().code().unwrap_or_default();
     let said = format!("{code}: {}", service.err().message().unwrap_or_default());
     match code {
-        "ConditionalCheckFailedException" => Ok(Answer::ConditionFailed),
+        "ValidationException" if item_wire::is_unfit_item(&said) => Ok(Answer::UnfitItem),
+        "ConditionalCheckFailedException" | "DuplicateItemException" => Ok(Answer::ConditionFailed),
         "TransactionConflictException" => Ok(Answer::Conflict),
         "IdempotentParameterMismatchException" => Ok(Answer::TokenMismatch),
         "TransactionInProgressException" => Err(Failure::Unknown(said)),

@@ -4,8 +4,12 @@
 //! An instrument implements [`Client`] and nothing else. It must not retry by itself (switch the SDK's retries off): a
 //! workload decides what is tried again.
 
+mod value;
+
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, pin::Pin};
+
+pub use value::{Padding, Value};
 
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -19,85 +23,6 @@ pub type Outcome = Result<Answer, Failure>;
 
 /// Attributes by their names. Workloads use no reserved words, so expressions need no placeholders for names.
 pub type Item = BTreeMap<String, Value>;
-
-/// Values that workloads need: `S`, `N` and an `L` of `N`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum Value {
-    Number(i64),
-    Text(String),
-    List(Vec<i64>),
-    Padding(Padding),
-}
-
-/// An `S` of many bytes, which histories keep as two numbers.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-pub struct Padding {
-    /// Which write it is of.
-    pub marker: i64,
-    pub bytes: usize,
-}
-
-impl Padding {
-    const BEGINNING: &str = "padding ";
-
-    /// The text that is sent: as many bytes as it says, or those of its beginning if they are more.
-    pub fn text(self) -> String {
-        let mut text = format!("{}{} {} ", Padding::BEGINNING, self.marker, self.bytes);
-        text.extend(std::iter::repeat_n('.', self.bytes.saturating_sub(text.len())));
-        text
-    }
-
-    /// `None`: the text is another one, be it by one letter.
-    fn of_text(text: &str) -> Option<Padding> {
-        let mut numbers = text.strip_prefix(Padding::BEGINNING)?.split(' ');
-        let padding = Padding { marker: numbers.next()?.parse().ok()?, bytes: numbers.next()?.parse().ok()? };
-        (padding.bytes <= text.len() && padding.text() == text).then_some(padding)
-    }
-}
-
-impl Value {
-    /// An `S` as it was received.
-    pub fn of_text(text: &str) -> Value {
-        Padding::of_text(text).map_or_else(|| text.into(), Value::Padding)
-    }
-
-    pub fn number(&self) -> Option<i64> {
-        if let Value::Number(number) = self { Some(*number) } else { None }
-    }
-
-    pub fn text(&self) -> Option<&str> {
-        if let Value::Text(text) = self { Some(text) } else { None }
-    }
-
-    pub fn list(&self) -> Option<&[i64]> {
-        if let Value::List(list) = self { Some(list) } else { None }
-    }
-}
-
-impl From<i64> for Value {
-    fn from(number: i64) -> Value {
-        Value::Number(number)
-    }
-}
-
-impl From<&str> for Value {
-    fn from(text: &str) -> Value {
-        Value::Text(text.to_owned())
-    }
-}
-
-impl From<String> for Value {
-    fn from(text: String) -> Value {
-        Value::Text(text)
-    }
-}
-
-impl From<Vec<i64>> for Value {
-    fn from(list: Vec<i64>) -> Value {
-        Value::List(list)
-    }
-}
 
 /// A table's keys and indexes. The names of attributes are the same in all tables: `pk` (S), `sk` (N), `grade` (N).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -175,6 +100,19 @@ impl Expression {
     pub fn new<const N: usize>(text: &str, values: [(&str, Value); N]) -> Expression {
         let values = values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         Expression { text: text.to_owned(), values }
+    }
+
+    /// What an update of the form `SET a = :a, b = :b`, with `REMOVE c, d` behind it or not, sets and removes.
+    pub(crate) fn sets_and_removes(&self) -> (Item, Vec<&str>) {
+        let (sets, removes) = self.text.split_once(" REMOVE ").unwrap_or((&self.text, ""));
+        let set = |term: &str| {
+            let (name, value) = term.split_once(" = ")?;
+            Some((name.to_owned(), self.values.get(value)?.clone()))
+        };
+        (
+            sets.trim_start_matches("SET ").split(", ").filter_map(set).collect(),
+            removes.split_terminator(", ").collect(),
+        )
     }
 }
 
@@ -258,6 +196,19 @@ pub enum Operation {
     TransactGet {
         gets: Vec<(String, Item)>,
     },
+    /// BatchWriteItem: items, and keys.
+    BatchWrite {
+        table: String,
+        puts: Vec<Item>,
+        deletes: Vec<Item>,
+    },
+    /// BatchGetItem, strongly consistent.
+    BatchGet {
+        table: String,
+        keys: Vec<Item>,
+    },
+    /// An operation said in PartiQL, and answered as that one is. [`item_wire`](crate::item_wire) tells which can be.
+    Statement(Box<Operation>),
     /// CreateTable, on demand.
     CreateTable {
         table: String,
@@ -329,7 +280,7 @@ pub struct MappingShape {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Delivery {
     pub pk: String,
-    /// `v` of the new image.
+    /// `v` of the new image; 0 if there is none.
     pub v: i64,
 }
 
@@ -357,11 +308,17 @@ pub struct Record {
 }
 
 impl Operation {
+    /// What it does, be it said in PartiQL or not.
+    pub fn plain(&self) -> &Operation {
+        if let Operation::Statement(plain) = self { plain } else { self }
+    }
+
     /// Whether it can change anything.
     pub fn is_write(&self) -> bool {
         !matches!(
-            self,
+            self.plain(),
             Operation::Get { .. }
+                | Operation::BatchGet { .. }
                 | Operation::Page { .. }
                 | Operation::Search { .. }
                 | Operation::TransactGet { .. }
@@ -389,7 +346,10 @@ impl Operation {
         match self {
             Operation::TransactWrite { writes, .. } => writes.first().map(TransactItem::table).unwrap_or_default(),
             Operation::TransactGet { gets } => gets.first().map(|(table, _)| table.as_str()).unwrap_or_default(),
+            Operation::Statement(plain) => plain.name_or_arn(),
             Operation::Get { table, .. }
+            | Operation::BatchWrite { table, .. }
+            | Operation::BatchGet { table, .. }
             | Operation::Put { table, .. }
             | Operation::Update { table, .. }
             | Operation::Delete { table, .. }
@@ -427,8 +387,15 @@ pub enum Answer {
     Item(Option<Item>),
     /// A write; an Update with the item as it is now.
     Written(Option<Item>),
-    /// `ConditionalCheckFailedException`.
+    /// `ConditionalCheckFailedException`; of an INSERT `DuplicateItemException`.
     ConditionFailed,
+    /// `ValidationException` for an item that is too large, or has an index's key of another type.
+    UnfitItem,
+    /// A batch: the items that were read, and the items and keys that were left unprocessed.
+    Batch {
+        items: Vec<Item>,
+        unprocessed: Vec<Item>,
+    },
     /// A TransactGet.
     Items(Vec<Option<Item>>),
     /// `TransactionCanceledException`, with the code of each reason.
@@ -495,17 +462,5 @@ mod tests {
         let (named, of_region) = (describe("music"), describe("arn:aws:dynamodb:eu-west-1:000000000000:table/music"));
         assert_eq!((named.table(), named.region()), ("music", None));
         assert_eq!((of_region.table(), of_region.region()), ("music", Some("eu-west-1")));
-    }
-
-    #[test]
-    fn a_padding_comes_back_if_no_letter_has_changed() {
-        for bytes in [0, 40, 100_000] {
-            let padding = Padding { marker: 7, bytes };
-            let text = padding.text();
-            assert!(text.len() == bytes || bytes == 0);
-            assert_eq!(Value::of_text(&text), Value::Padding(padding));
-            assert_eq!(Value::of_text(&text[1..]), Value::Text(text[1..].to_owned()));
-            assert_eq!(Value::of_text(&format!("{text}.")), Value::Text(format!("{text}.")));
-        }
     }
 }

@@ -1,20 +1,22 @@
 //! Tables that have everything at once: sort keys, a local and a global index, a stream, time to live. Items of all sizes are changed by
-//! single writes and transactions, on condition or not, while some of them expire; and one of the two tables is deleted and made again.
+//! single writes, batches, transactions and PartiQL, on condition or not, while some of them expire; and one of the two tables is deleted and
+//! made again.
 //!
-//! Each write has a value of its own, so that whoever sees an item knows whose work it is. A refusal is an answer, too: its reason is
+//! Nearly each write has a value of its own, so that whoever sees an item knows whose work it is. A refusal is an answer, too: its reason is
 //! true of the item at some moment of the request, and what was refused is never seen.
 
 mod calls;
 mod item;
+mod requests;
 #[cfg(test)]
 mod tests;
 
 use crate::{
     client::{
-        Answer, BoxFuture, Consistency, Expression, Failure, GLOBAL_INDEX, Item, LOCAL_INDEX, Operation, Padding,
-        PageOf, Shape, TransactItem, Value,
+        Answer, BoxFuture, Consistency, Failure, GLOBAL_INDEX, Item, LOCAL_INDEX, Operation, PageOf, Shape,
+        TransactItem, Value,
     },
-    global_index::{Written, add_and_look, check_added, check_entries, compare, compare_added, entry, read_index},
+    global_index::{Written, add_and_look, check_added, check_entries, compare, compare_added, entry},
     history::Event,
     judging::{PerObject, item, number, text},
     keys::Keys,
@@ -42,13 +44,6 @@ const GRADES: u64 = 3;
 const DAY_S: i64 = 24 * 60 * 60;
 /// What expired then, in 2001, is not deleted any more: that was more than five years ago.
 const LONG_AGO_S: i64 = 1_000_000_000;
-
-/// The padding of the largest items: an item has 400 KB at most, other attributes and all names included.
-const PADDING_MAX: usize = 400 * 1024 - 256;
-/// Items of that size in the largest transactions, which have 4 MB at most.
-const LARGE_ITEMS: usize = 10;
-/// Padding that is written in a second of the run, on average: the simulation holds a dozen copies of it in memory.
-const PADDING_BYTES_PER_S: u64 = 400_000;
 
 /// Attempts to make a table again, a quarter of a second apart.
 const TRIES_MAX: u32 = 40;
@@ -82,116 +77,6 @@ impl Everything {
 
     fn table(&self, collection: u64) -> &str {
         &self.tables[usize::from(collection % COLLECTIONS == COLLECTIONS - 1)]
-    }
-
-    /// An item, and a value that was never used before.
-    fn choose(&self, session: &Session) -> (Place, i64) {
-        let (collection, value) = self.keys.choose(session);
-        ((collection, session.below(SORTS) as i64), value)
-    }
-
-    /// Whether so much padding more may be written by now.
-    fn has_room(&self, session: &Session, bytes: usize) -> bool {
-        let earned = session.surroundings.now_us() / 1_000_000 * PADDING_BYTES_PER_S;
-        let has_room = self.padding_bytes.load(Ordering::Relaxed) + bytes as u64 <= earned;
-        if has_room {
-            self.padding_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        }
-        has_room
-    }
-
-    /// Most items have none or little, some have tens of thousands of bytes, a few as many as fit.
-    fn padding(&self, session: &Session, marker: i64) -> Option<Value> {
-        let bytes = match session.below(60) {
-            0 => PADDING_MAX,
-            1..=4 => 10_000 + session.below(50_000) as usize,
-            5..=20 => session.below(200) as usize,
-            _ => return None,
-        };
-        self.has_room(session, bytes).then_some(Value::Padding(Padding { marker, bytes }))
-    }
-
-    /// What an item has beside its keys and its value; `None`: it lacks that attribute.
-    fn attributes(&self, session: &Session, value: i64) -> [(&'static str, Option<Value>); 3] {
-        let now_s = session.surroundings.wall_s();
-        let expires = match session.below(8) {
-            0..=2 => Some((now_s + session.below(4) as i64).into()),
-            3 => Some((now_s + DAY_S).into()),
-            4 => Some(LONG_AGO_S.into()),
-            5 => Some("never".into()),
-            _ => None,
-        };
-        let grade = (session.below(4) > 0).then(|| (session.below(GRADES) as i64).into());
-        [("expires", expires), ("grade", grade), ("body", self.padding(session, value))]
-    }
-
-    fn condition(&self, session: &Session, place: Place) -> Option<Expression> {
-        let sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner).get(&place).copied();
-        match (session.below(12), sent) {
-            (0, _) => Some(Expression::new("attribute_exists(pk)", [])),
-            (1, _) => Some(Expression::new("attribute_not_exists(pk)", [])),
-            (2, _) => Some(Expression::new("attribute_exists(grade)", [])),
-            (3, _) => Some(Expression::new("attribute_not_exists(expires)", [])),
-            (4..=6, Some(sent)) => Some(Expression::new("v = :was", [(":was", sent.into())])),
-            _ => None,
-        }
-    }
-
-    fn write(&self, session: &Session, (place, value): (Place, i64)) -> TransactItem {
-        let (table, key) = (self.table(place.0).to_owned(), key_item(place));
-        let condition = self.condition(session, place);
-        let kind = session.below(10);
-        if kind == 0 {
-            return TransactItem::Delete { table, key, condition };
-        }
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner).insert(place, value);
-        let attributes = self.attributes(session, value);
-        if kind < 5 {
-            return TransactItem::Put { table, item: new_item(place, value, attributes), condition };
-        }
-        // What is left out stays as it is.
-        let changed = attributes.into_iter().filter(|_| session.below(2) == 0);
-        TransactItem::Update { table, key, update: update(value, changed), condition }
-    }
-
-    /// Two or three items, some of them only checked.
-    fn transaction(&self, session: &Session) -> Operation {
-        let chosen: BTreeMap<Place, i64> = (0..2 + session.below(2)).map(|_| self.choose(session)).collect();
-        let write = |(place, value): (Place, i64)| match (session.below(5), self.condition(session, place)) {
-            (0, Some(condition)) => {
-                TransactItem::Check { table: self.table(place.0).to_owned(), key: key_item(place), condition }
-            }
-            _ => self.write(session, (place, value)),
-        };
-        Operation::TransactWrite { writes: chosen.into_iter().map(write).collect(), token: None }
-    }
-
-    /// As large as a transaction may be.
-    fn large_transaction(&self, session: &Session) -> Operation {
-        if !self.has_room(session, LARGE_ITEMS * PADDING_MAX) {
-            return self.transaction(session);
-        }
-        let chosen: BTreeMap<Place, i64> = (0..3 * LARGE_ITEMS).map(|_| self.choose(session)).collect();
-        let put = |(place, marker): (Place, i64)| {
-            let body = Value::Padding(Padding { marker, bytes: PADDING_MAX });
-            let item = new_item(place, marker, [("grade", Some(1.into())), ("body", Some(body))]);
-            TransactItem::Put { table: self.table(place.0).to_owned(), item, condition: None }
-        };
-        Operation::TransactWrite { writes: chosen.into_iter().take(LARGE_ITEMS).map(put).collect(), token: None }
-    }
-
-    fn read_items(&self, session: &Session) -> Operation {
-        let chosen: BTreeMap<Place, i64> = (0..1 + session.below(4)).map(|_| self.choose(session)).collect();
-        let get = |place: Place| (self.table(place.0).to_owned(), key_item(place));
-        Operation::TransactGet { gets: chosen.into_keys().map(get).collect() }
-    }
-
-    fn read_collection(&self, session: &Session) -> Operation {
-        let (collection, _) = self.keys.choose(session);
-        let of = query(collection, (session.below(2) == 0).then_some(LOCAL_INDEX));
-        let (table, consistency) = (self.table(collection).to_owned(), Consistency::Strong);
-        let limit = (session.below(4) == 0).then(|| 1 + session.below(SORTS) as u32);
-        Operation::Page { table, of, consistency, limit, after: None }
     }
 
     /// Deletes the second table and makes it again, whatever others are doing with it.
@@ -251,23 +136,6 @@ fn new_item(place: Place, value: i64, attributes: impl IntoIterator<Item = (&'st
     item
 }
 
-fn update(value: i64, changed: impl Iterator<Item = (&'static str, Option<Value>)>) -> Expression {
-    let mut update = Expression::new("SET v = :v", [(":v", value.into())]);
-    let mut removed = Vec::new();
-    for (name, value) in changed {
-        let Some(value) = value else {
-            removed.push(name);
-            continue;
-        };
-        update.text += &format!(", {name} = :{name}");
-        update.values.insert(format!(":{name}"), value);
-    }
-    if !removed.is_empty() {
-        update.text += &format!(" REMOVE {}", removed.join(", "));
-    }
-    update
-}
-
 fn query(collection: u64, index: Option<&str>) -> PageOf {
     PageOf::Query { pk: collection_name(collection), index: index.map(str::to_owned), backward: false }
 }
@@ -285,6 +153,10 @@ impl Workload for Everything {
         true
     }
 
+    fn writes_unfit_items(&self) -> bool {
+        true
+    }
+
     fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let operation = match session.below(200) {
@@ -296,15 +168,7 @@ impl Workload for Everything {
                     let _ = self.stream.look(session).await;
                     return;
                 }
-                7..=9 => self.large_transaction(session),
-                10..=99 => calls::alone(self.write(session, self.choose(session))),
-                100..=139 => self.transaction(session),
-                140..=159 => self.read_items(session),
-                160..=189 => self.read_collection(session),
-                _ => {
-                    let table = &self.tables[session.below(2) as usize];
-                    read_index(table, GLOBAL_INDEX, Some(1 + session.below(5) as u32), None)
-                }
+                _ => self.request(session),
             };
             // Its outcome is in the history.
             let _ = session.call(operation).await;
@@ -338,7 +202,7 @@ impl Workload for Everything {
         check_added(history, &mut judgement);
         for (at, event) in history.iter().enumerate() {
             let writes = writes::asked(&event.operation);
-            let stays = match &event.operation {
+            let stays = match event.operation.plain() {
                 Operation::TransactGet { gets } => gets.iter().all(|(table, _)| *table == self.tables[0]),
                 Operation::TransactWrite { .. } => writes.iter().all(|write| write.table() == self.tables[0]),
                 operation => operation.table() == self.tables[0],
@@ -363,18 +227,25 @@ fn check_items(history: &[Event], made_again: &str, judgement: &mut Judgement) {
         Some((value, (text(key, "pk")?, number(key, "sk")?, history[*at].started_us)))
     });
     check_entries(history, &written.collect::<Written<'_>>(), judgement);
-    let (mut objects, mut dropped) = (PerObject::new(), BTreeSet::new());
+    let mut items: BTreeMap<String, Vec<(usize, Call)>> = BTreeMap::new();
     for (at, (name, call)) in all {
-        if let Some((when, expiry)) = calls::expiry(history, at, &call) {
-            objects.add_between(&name, at, when, expiry);
-        }
-        objects.add_between(&name, at, calls::when(&history[at], &call), call);
-        if name.starts_with(&format!("{made_again} ")) {
-            dropped.insert(name);
-        }
+        items.entry(name).or_default().push((at, call));
     }
-    for name in dropped {
-        drops.iter().for_each(|(at, when)| objects.add_between(&name, *at, *when, Call::Drop));
+    let mut objects = PerObject::new();
+    for (name, calls) in items {
+        for placed @ (at, call) in &calls {
+            if let Some((when, expiry)) = calls::expiry(history, *at, call) {
+                objects.add_between(&name, *at, when, expiry);
+            }
+            match (calls::when(history, placed, &calls), call) {
+                // A read that may count at any later time says nothing.
+                ((_, None), Call::Read(_)) => {}
+                (when, _) => objects.add_between(&name, *at, when, call.clone()),
+            }
+        }
+        for (at, when) in drops.iter().filter(|_| name.starts_with(&format!("{made_again} "))) {
+            objects.add_between(&name, *at, *when, Call::Drop);
+        }
     }
     objects.check(&Expiring, "an item is linearizable, refusals and expiry included", judgement);
 }

@@ -18,6 +18,9 @@ pub fn judge(workload: &dyn Workload, history: &[Event]) -> Judgement {
         if let Some(Err(Failure::Absurd(said))) = &event.outcome {
             judgement.violate("a sound request gets a sound answer", said.clone(), vec![at]);
         }
+        if event.answer() == Some(&Answer::UnfitItem) && !workload.writes_unfit_items() {
+            judgement.violate("a sound request gets a sound answer", "a sound item was refused".to_owned(), vec![at]);
+        }
         if matches!(event.answer(), Some(Answer::NoSuchTable | Answer::TableInUse)) && !workload.changes_tables() {
             let explanation = format!("{:?} of a table that is active", event.answer());
             judgement.violate("an active table is there", explanation, vec![at]);

@@ -12,6 +12,7 @@ pub mod eventual;
 pub mod everything;
 pub mod global_index;
 pub mod history;
+pub mod item_wire;
 mod judging;
 mod keys;
 pub mod local_index;

@@ -12,8 +12,9 @@ use crate::{
     judging::{item, number, text},
     keys::Keys,
     workload::{Judgement, Session, Workload},
+    writes::{self, Fate},
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 pub(crate) use reader::Reader;
 
@@ -251,61 +252,37 @@ fn check_images(seen: &Seen<'_>, judgement: &mut Judgement) {
     }
 }
 
-fn value_of(item: &Item) -> Option<(&str, i64)> {
-    Some((text(item, "pk")?, number(item, "v")?))
-}
-
-fn value_of_update<'a>(key: &'a Item, update: &Expression) -> Option<(&'a str, i64)> {
-    Some((text(key, "pk")?, number(&update.values, ":v")?))
-}
-
-/// The values that a write writes to a table, with their partition keys.
-fn written<'a>(operation: &'a Operation, table: &str) -> Vec<(&'a str, i64)> {
-    let value = match operation {
-        Operation::TransactWrite { writes, .. } => {
-            let values = writes.iter().filter(|write| write.table() == table).filter_map(|write| match write {
-                TransactItem::Put { item, .. } => value_of(item),
-                TransactItem::Update { key, update, .. } => value_of_update(key, update),
-                TransactItem::Delete { .. } | TransactItem::Check { .. } => None,
-            });
-            return values.collect();
-        }
-        Operation::Put { item, .. } => value_of(item),
-        Operation::Update { key, update, .. } => value_of_update(key, update),
-        _ => None,
-    };
-    value.filter(|_| operation.table() == table).into_iter().collect()
-}
-
 fn check_writes(history: &[Event], table: &str, seen: &Seen<'_>, judgement: &mut Judgement) {
-    let mut shown: BTreeMap<(&str, i64), Vec<usize>> = BTreeMap::new();
+    let value_of = |item: &Item, value: Option<i64>| Some((text(item, "pk")?.to_owned(), value?));
+    let mut shown: BTreeMap<(String, i64), Vec<usize>> = BTreeMap::new();
     for (record, at) in seen.records.values() {
-        if let Some(value) = record.new.as_ref().and_then(value_of) {
+        if let Some(value) = record.new.as_ref().and_then(|new| value_of(new, number(new, "v"))) {
             shown.entry(value).or_default().push(*at);
         }
     }
-    let mut sent = BTreeSet::new();
     for (at, event) in history.iter().enumerate() {
-        let values = written(&event.operation, table);
-        if values.is_empty() {
-            continue;
+        // Of each value that it writes, the events that showed a record.
+        let mut found: Vec<Vec<usize>> = Vec::new();
+        for (write, fate) in writes::of(event).into_iter().filter(|(write, _)| write.table() == table) {
+            let Some(value) = value_of(&writes::key(&write), writes::sets(&write, "v")) else { continue };
+            let records = shown.remove(&value).unwrap_or_default();
+            if !(usize::from(fate == Fate::Done)..=usize::from(fate.may_have_effect())).contains(&records.len()) {
+                let explanation = format!("{value:?}, which is {fate:?}, has {} records", records.len());
+                judgement.violate(COMPLETE, explanation, [&records[..], &[at]].concat());
+            }
+            found.push(records);
         }
-        let counts: Vec<usize> = values.iter().map(|value| shown.get(value).map_or(0, Vec::len)).collect();
-        let witnesses = || values.iter().filter_map(|value| shown.get(value)).flatten().copied().chain([at]).collect();
-        sent.extend(values.iter().copied());
-        let happened = matches!(event.answer(), Some(Answer::Written(_)));
-        let fits = |count: &usize| match happened {
-            true => *count == 1,
-            false => *count <= usize::from(event.is_unknown()),
-        };
-        if !counts.iter().all(fits) {
-            let explanation = format!("{values:?}, written: {happened}, have {counts:?} records");
-            judgement.violate(COMPLETE, explanation, witnesses());
-        } else if counts.iter().any(|count| *count != counts[0]) {
-            judgement.violate(WHOLE, format!("{values:?} have {counts:?} records"), witnesses());
+        let is_transaction = matches!(event.operation.plain(), Operation::TransactWrite { .. });
+        if is_transaction && found.iter().any(|records| records.is_empty() != found[0].is_empty()) {
+            let counts: Vec<usize> = found.iter().map(Vec::len).collect();
+            judgement.violate(
+                WHOLE,
+                format!("its writes have {counts:?} records"),
+                [found.concat(), vec![at]].concat(),
+            );
         }
     }
-    for ((pk, value), at) in shown.into_iter().filter(|(value, _)| !sent.contains(value)) {
+    for ((pk, value), at) in shown {
         judgement.violate(COMPLETE, format!("nobody wrote {value} to {pk}"), at);
     }
 }

@@ -45,6 +45,11 @@ pub trait Workload: Send + Sync {
         false
     }
 
+    /// Whether it writes items that must be refused: then [`Answer::UnfitItem`] is not odd.
+    fn writes_unfit_items(&self) -> bool {
+        false
+    }
+
     /// One turn of one client: an operation, or a few that belong together. Failures are in the history.
     fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()>;
 

@@ -13,6 +13,8 @@ pub(crate) enum Fate {
     /// It may have had its effect, or may have it later.
     Unknown,
     ConditionFailed,
+    /// The item would have been too large, or unfit for an index.
+    Unfit,
     /// It had no effect, for a reason that says nothing of its item.
     Refused,
 }
@@ -25,28 +27,45 @@ impl Fate {
 
 /// What an event writes and checks.
 pub(crate) fn of(event: &Event) -> Vec<(TransactItem, Fate)> {
-    let fate = |place: usize| match event.answer() {
+    let fate = |place: usize, write: &TransactItem| match event.answer() {
         Some(Answer::Written(_)) => Fate::Done,
         Some(Answer::ConditionFailed) => Fate::ConditionFailed,
+        Some(Answer::UnfitItem) => Fate::Unfit,
+        // Unprocessed is also what failed inside, as at AWS: that may have had its effect.
+        Some(Answer::Batch { unprocessed, .. }) if unprocessed.iter().any(|left| key_of(left) == key(write)) => {
+            Fate::Unknown
+        }
+        Some(Answer::Batch { .. }) => Fate::Done,
+        // Some writes of a batch may be done before its table goes.
+        Some(Answer::NoSuchTable) if matches!(event.operation, Operation::BatchWrite { .. }) => Fate::Unknown,
         Some(Answer::Cancelled(codes)) => match codes.get(place).map(String::as_str) {
-            Some("ConditionalCheckFailed") => Fate::ConditionFailed,
+            Some("ConditionalCheckFailed" | "DuplicateItem") => Fate::ConditionFailed,
+            Some("ValidationError") => Fate::Unfit,
             _ => Fate::Refused,
         },
         None if event.is_unknown() => Fate::Unknown,
         _ => Fate::Refused,
     };
-    asked(&event.operation).into_iter().enumerate().map(|(place, write)| (write, fate(place))).collect()
+    let writes = asked(&event.operation);
+    let fates: Vec<Fate> = writes.iter().enumerate().map(|(place, write)| fate(place, write)).collect();
+    writes.into_iter().zip(fates).collect()
 }
 
 /// What an operation is to write and check.
 pub(crate) fn asked(operation: &Operation) -> Vec<TransactItem> {
-    match operation.clone() {
+    match operation.plain().clone() {
         Operation::Put { table, item, condition } => vec![TransactItem::Put { table, item, condition }],
         Operation::Update { table, key, update, condition } => {
             vec![TransactItem::Update { table, key, update, condition }]
         }
         Operation::Delete { table, key, condition } => vec![TransactItem::Delete { table, key, condition }],
         Operation::TransactWrite { writes, .. } => writes,
+        Operation::BatchWrite { table, puts, deletes } => {
+            let puts = puts.into_iter().map(|item| TransactItem::Put { table: table.clone(), item, condition: None });
+            let deletes =
+                deletes.into_iter().map(|key| TransactItem::Delete { table: table.clone(), key, condition: None });
+            puts.chain(deletes).collect()
+        }
         _ => Vec::new(),
     }
 }

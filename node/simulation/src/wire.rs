@@ -3,8 +3,9 @@
 use serde_json::{Map, Value as Json, json};
 use stator_api::Operation as Api;
 use stator_workloads::{
-    Answer, Consistency, Expression, Item, Operation, Outcome, PageOf, Shape, TransactItem, Value,
+    Answer, Consistency, Expression, Item, Operation, Outcome, PageOf, Shape, TransactItem,
     client::{ADDED_INDEX, Failure, GLOBAL_INDEX, LOCAL_INDEX, NEAREST_MAX, TableStatus, VECTOR_INDEX},
+    item_wire::{self, item, value},
     stream_wire::{self, read_item, read_optional},
 };
 
@@ -60,18 +61,7 @@ pub fn request(operation: &Operation) -> (Api, Vec<u8>) {
         Operation::CreateTable { table, shape } => (Api::CreateTable, create_table(table, *shape)),
         Operation::DescribeTable { table } => (Api::DescribeTable, json!({"TableName": table})),
         Operation::DeleteTable { table } => (Api::DeleteTable, json!({"TableName": table})),
-        Operation::AddIndex { table } => {
-            let create = json!({"Create": {
-                "IndexName": ADDED_INDEX,
-                "KeySchema": [key("grade", "HASH"), key("sk", "HASH")],
-                "Projection": {"ProjectionType": "KEYS_ONLY"},
-            }});
-            let attributes = json!([attribute("grade", "N"), attribute("sk", "N")]);
-            let body = json!({
-                "TableName": table, "AttributeDefinitions": attributes, "GlobalSecondaryIndexUpdates": [create],
-            });
-            (Api::UpdateTable, body)
-        }
+        Operation::AddIndex { table } => (Api::UpdateTable, add_index(table)),
         Operation::DropIndex { table } => {
             let delete = json!({"Delete": {"IndexName": ADDED_INDEX}});
             (Api::UpdateTable, json!({"TableName": table, "GlobalSecondaryIndexUpdates": [delete]}))
@@ -87,9 +77,25 @@ pub fn request(operation: &Operation) -> (Api, Vec<u8>) {
             let (target, body) = stream_wire::request(operation).expect("these are the operations on streams");
             (Api::from_target(target).expect("the server has them"), body)
         }
+        Operation::BatchWrite { .. } | Operation::BatchGet { .. } | Operation::Statement(_) => {
+            let (target, body) = item_wire::request(operation).expect("workloads ask only what can be said");
+            (Api::from_target(target).expect("the server has them"), body)
+        }
         Operation::Map { .. } | Operation::Deliveries { .. } => unreachable!("functions are not asked by a request"),
     };
     (api, body.to_string().into_bytes())
+}
+
+fn add_index(table: &str) -> Json {
+    let create = json!({"Create": {
+        "IndexName": ADDED_INDEX,
+        "KeySchema": [key("grade", "HASH"), key("sk", "HASH")],
+        "Projection": {"ProjectionType": "KEYS_ONLY"},
+    }});
+    let attributes = json!([attribute("grade", "N"), attribute("sk", "N")]);
+    json!({
+        "TableName": table, "AttributeDefinitions": attributes, "GlobalSecondaryIndexUpdates": [create],
+    })
 }
 
 fn transact_item(write: &TransactItem) -> Json {
@@ -202,20 +208,6 @@ fn values(expression: &Expression) -> Map<String, Json> {
     expression.values.iter().map(|(name, given)| (name.clone(), value(given))).collect()
 }
 
-fn item(item: &Item) -> Json {
-    Json::Object(item.iter().map(|(name, given)| (name.clone(), value(given))).collect())
-}
-
-fn value(value: &Value) -> Json {
-    let number = |number: &i64| json!({"N": number.to_string()});
-    match value {
-        Value::Number(given) => number(given),
-        Value::Text(text) => json!({"S": text}),
-        Value::Padding(padding) => json!({"S": padding.text()}),
-        Value::List(list) => json!({"L": list.iter().map(number).collect::<Vec<_>>()}),
-    }
-}
-
 /// What a reply says.
 pub fn outcome(operation: &Operation, status: u16, body: &[u8]) -> Outcome {
     let Ok(reply) = serde_json::from_slice::<Json>(body) else {
@@ -246,7 +238,8 @@ pub fn outcome(operation: &Operation, status: u16, body: &[u8]) -> Outcome {
             Ok(Answer::NoSuchIndex)
         }
         "ExpiredIteratorException" | "TrimmedDataAccessException" => Ok(Answer::RecordsGone),
-        "ConditionalCheckFailedException" => Ok(Answer::ConditionFailed),
+        "ValidationException" if item_wire::is_unfit_item(said) => Ok(Answer::UnfitItem),
+        "ConditionalCheckFailedException" | "DuplicateItemException" => Ok(Answer::ConditionFailed),
         "TransactionCanceledException" => {
             cancelled(&reply).map(Answer::Cancelled).ok_or_else(|| Failure::Absurd(format!("{operation:?}: {reply}")))
         }
@@ -297,6 +290,9 @@ fn answer(operation: &Operation, reply: &Json) -> Option<Answer> {
         | Operation::Shards { .. }
         | Operation::ShardIterator { .. }
         | Operation::Records { .. } => return stream_wire::answer(operation, reply),
+        Operation::BatchWrite { .. } | Operation::BatchGet { .. } | Operation::Statement(_) => {
+            return item_wire::answer(operation, reply);
+        }
         Operation::Map { .. } | Operation::Deliveries { .. } => return None,
     })
 }

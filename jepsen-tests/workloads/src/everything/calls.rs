@@ -2,11 +2,12 @@
 
 use super::{LONG_AGO_S, SORTS, item::Call};
 use crate::{
-    client::{Answer, Consistency, Item, Operation, PageOf, TransactItem},
+    client::{Answer, Item, Operation, PageOf, TransactItem},
     history::Event,
     judging::{number, text},
     writes::{self, Fate},
 };
+use std::collections::BTreeSet;
 
 /// A call, and the name of the item that it is about.
 type OfItem = (String, Call);
@@ -29,32 +30,62 @@ pub(super) fn all(history: &[Event]) -> Vec<(usize, OfItem)> {
 
 /// What an event says of items. Requests that were refused for other reasons than an item's state say nothing.
 fn calls(event: &Event) -> Vec<OfItem> {
-    match (&event.operation, event.answer()) {
+    match (event.operation.plain(), event.answer()) {
         (Operation::Get { table, key, .. }, Some(Answer::Item(seen))) => {
             vec![(name_of(table, key), Call::Read(seen.clone()))]
         }
         (Operation::TransactGet { gets }, Some(Answer::Items(seen))) => {
             gets.iter().zip(seen).map(|((table, key), seen)| (name_of(table, key), Call::Read(seen.clone()))).collect()
         }
-        (
-            Operation::Page { table, of: PageOf::Query { pk, index, .. }, after, .. },
-            Some(Answer::Page { items, next }),
-        ) => {
-            let ends = [after, next].map(|key| key.as_ref().and_then(|key| number(key, "sk")));
-            let seen = |sort| items.iter().find(|item| number(item, "sk") == Some(sort)).cloned();
-            let call = |sort| match (seen(sort), index, ends) {
-                (Some(seen), ..) => Some(Call::Read(Some(seen))),
-                (None, None, [after, next]) => {
-                    let is_in_page = after.is_none_or(|after| sort > after) && next.is_none_or(|next| sort <= next);
-                    is_in_page.then_some(Call::Read(None))
+        (Operation::BatchGet { table, keys }, Some(Answer::Batch { items, unprocessed })) => {
+            let seen = |key: &Item| items.iter().find(|item| writes::key_of(item) == *key).cloned();
+            keys.iter()
+                .filter(|key| !unprocessed.contains(key))
+                .map(|key| (name_of(table, key), Call::Read(seen(key))))
+                .collect()
+        }
+        (Operation::Page { table, of, after, .. }, Some(Answer::Page { items, next })) => {
+            let page = Page { table, items, ends: [after, next] };
+            match of {
+                PageOf::Query { pk, index, .. } => page.calls(pk, index.is_some()),
+                // A collection's items lie together, so it tells of those collections that it is known to touch.
+                PageOf::Scan => {
+                    let touched: BTreeSet<&str> =
+                        items.iter().chain(after).filter_map(|item| text(item, "pk")).collect();
+                    touched.into_iter().flat_map(|pk| page.calls(pk, false)).collect()
                 }
-                (None, Some(_), [None, None]) => Some(Call::Ungraded),
-                // In the order of the index, it may be in another page.
-                (None, Some(_), _) => None,
-            };
-            (0..SORTS as i64).filter_map(|sort| Some((name(table, pk, sort), call(sort)?))).collect()
+                PageOf::Index { .. } => Vec::new(),
+            }
         }
         _ => written(event),
+    }
+}
+
+/// Of a strong Query or Scan.
+struct Page<'a> {
+    table: &'a str,
+    items: &'a [Item],
+    /// The key behind which it begins, and the one with which it ends.
+    ends: [&'a Option<Item>; 2],
+}
+
+impl Page<'_> {
+    /// What it says of the items of a collection, also of those that it lacks.
+    fn calls(&self, pk: &str, is_of_index: bool) -> Vec<OfItem> {
+        let sort_of = |item: &Item| number(item, "sk").filter(|_| text(item, "pk") == Some(pk));
+        let ends = self.ends.map(|key| key.as_ref().and_then(sort_of));
+        let seen = |sort| self.items.iter().find(|item| sort_of(item) == Some(sort)).cloned();
+        let call = |sort| match (seen(sort), is_of_index, ends) {
+            (Some(seen), ..) => Some(Call::Read(Some(seen))),
+            (None, false, [after, next]) => {
+                let is_in_page = after.is_none_or(|after| sort > after) && next.is_none_or(|next| sort <= next);
+                is_in_page.then_some(Call::Read(None))
+            }
+            (None, true, [None, None]) => Some(Call::Ungraded),
+            // In the order of the index, it may be in another page.
+            (None, true, _) => None,
+        };
+        (0..SORTS as i64).filter_map(|sort| Some((name(self.table, pk, sort), call(sort)?))).collect()
     }
 }
 
@@ -71,20 +102,27 @@ fn written(event: &Event) -> Vec<OfItem> {
     writes::of(event).into_iter().filter(says_something).map(call).collect()
 }
 
-/// When a call has happened.
-pub(super) fn when(event: &Event, call: &Call) -> When {
-    let is_open = matches!(call, Call::Write { fate: Fate::Unknown, .. });
-    (event.started_us, event.ended_us.filter(|_| !is_open))
-}
-
-/// A write by itself; of a check the read.
-pub(super) fn alone(write: TransactItem) -> Operation {
-    match write {
-        TransactItem::Put { table, item, condition } => Operation::Put { table, item, condition },
-        TransactItem::Update { table, key, update, condition } => Operation::Update { table, key, update, condition },
-        TransactItem::Delete { table, key, condition } => Operation::Delete { table, key, condition },
-        TransactItem::Check { table, key, .. } => Operation::Get { table, key, consistency: Consistency::Strong },
-    }
+/// When a call has happened. `all` are the calls of its item.
+///
+/// A transaction counts from when its item changes, which is what Query and Scan see. A strong read of a key sees it from its decision on,
+/// so one that has seen a transaction counts as made until that one's end.
+pub(super) fn when(history: &[Event], (at, call): &(usize, Call), all: &[(usize, Call)]) -> When {
+    let by_us = |at: usize, call: &Call| {
+        history[at].ended_us.filter(|_| !matches!(call, Call::Write { fate: Fate::Unknown, .. }))
+    };
+    let (event, own_us) = (&history[*at], by_us(*at, call));
+    let (Operation::Get { .. } | Operation::BatchGet { .. }, Call::Read(seen)) = (&event.operation, call) else {
+        return (event.started_us, own_us);
+    };
+    let may_be_seen = |(at, call): &&(usize, Call)| {
+        let Call::Write { write, fate, .. } = call else { return false };
+        matches!(history[*at].operation.plain(), Operation::TransactWrite { .. })
+            && fate.may_have_effect()
+            && Some(history[*at].started_us) <= own_us
+            && writes::sets(write, "v") == seen.as_ref().and_then(|seen| number(seen, "v"))
+    };
+    let mut ends = all.iter().filter(may_be_seen).map(|(at, call)| by_us(*at, call)).chain([own_us]);
+    (event.started_us, ends.try_fold(0, |latest, end| Some(end?.max(latest))))
 }
 
 /// The expiry that a write may lead to, and from when on: not before its second can have come.

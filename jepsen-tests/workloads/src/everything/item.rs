@@ -1,12 +1,15 @@
 //! One item as its clients see it: what writes make of it, what reads and refusals say of it, and that it may expire.
 
 use crate::{
-    client::{Expression, Item, TransactItem, Value},
+    client::{Expression, Item, TransactItem},
     judging::number,
     writes::Fate,
 };
 use stator_linearizability::Model;
 use std::sync::Arc;
+
+/// Names and values together.
+pub(super) const ITEM_BYTES_MAX: usize = 400 * 1024;
 
 /// What was done to the item, or happened to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,10 +46,12 @@ impl Model for Expiring {
             Call::Write { write, fate, left } => {
                 let holds = condition(write).is_none_or(|condition| holds(condition, item));
                 let after = written(write, item);
+                let fits = after.as_ref().is_none_or(fits);
                 match fate {
                     Fate::Done | Fate::Unknown => {
-                        (holds && (left.is_none() || *left == after)).then(|| after.map(Arc::new))
+                        (holds && fits && (left.is_none() || *left == after)).then(|| after.map(Arc::new))
                     }
+                    Fate::Unfit => (!fits).then(|| state.clone()),
                     Fate::ConditionFailed => (!holds).then(|| state.clone()),
                     Fate::Refused => Some(state.clone()),
                 }
@@ -86,21 +91,22 @@ fn holds(condition: &Expression, item: Option<&Item>) -> bool {
 fn written(write: &TransactItem, item: Option<&Item>) -> Option<Item> {
     match write {
         TransactItem::Put { item, .. } => Some(item.clone()),
-        TransactItem::Update { key, update, .. } => Some(updated(item.unwrap_or(key), update)),
+        TransactItem::Update { key, update, .. } => {
+            let (mut updated, (sets, removes)) = (item.unwrap_or(key).clone(), update.sets_and_removes());
+            updated.extend(sets);
+            updated.retain(|name, _| !removes.contains(&name.as_str()));
+            Some(updated)
+        }
         TransactItem::Delete { .. } => None,
         TransactItem::Check { .. } => item.cloned(),
     }
 }
 
-/// Updates of this workload are `SET a = :a, b = :b`, with `REMOVE c, d` behind it or not.
-fn updated(item: &Item, update: &Expression) -> Item {
-    let mut updated = item.clone();
-    let (sets, removes) = update.text.split_once(" REMOVE ").unwrap_or((&update.text, ""));
-    let set = |term: &str| -> Option<(String, Value)> {
-        let (name, value) = term.split_once(" = ")?;
-        Some((name.to_owned(), update.values.get(value)?.clone()))
-    };
-    updated.extend(sets.trim_start_matches("SET ").split(", ").filter_map(set));
-    removes.split(", ").for_each(|name| drop(updated.remove(name)));
-    updated
+/// Whether the table can hold the item: `grade` is a key of its indexes.
+fn fits(item: &Item) -> bool {
+    size(item) <= ITEM_BYTES_MAX && item.get("grade").is_none_or(|grade| grade.number().is_some())
+}
+
+pub(super) fn size(item: &Item) -> usize {
+    item.iter().map(|(name, value)| name.len() + value.size()).sum()
 }

@@ -1,7 +1,15 @@
 //! Histories by hand: what is sound, and each way in which an answer could contradict others.
 
-use super::*;
-use crate::testing::{by_second, event, refused, sound, unknown};
+use super::{
+    item::{ITEM_BYTES_MAX, size},
+    requests::update,
+    *,
+};
+use crate::{
+    client::{Expression, Padding},
+    global_index::read_index,
+    testing::{by_second, event, refused, sound, unknown},
+};
 
 const PLACE: Place = (0, 1);
 /// In the table that is made again.
@@ -134,4 +142,61 @@ fn a_table_that_was_made_again_is_empty() {
 fn a_table_that_stays_is_there() {
     refused(&workload(), &[event(0, 9, (put(1, SOON_S, None), Answer::NoSuchTable))]);
     sound(&workload(), &[event(0, 9, (transaction(&[]).0, Answer::NoSuchTable))]);
+}
+
+#[test]
+fn an_item_is_refused_exactly_if_it_is_unfit() {
+    let with = |name, value| new_item(PLACE, 1, [(name, Some(value))]);
+    let room = ITEM_BYTES_MAX - size(&with("body", "".into()));
+    let padded = |bytes| with("body", Value::Padding(Padding { marker: 1, bytes }));
+    for (item, fits) in [(padded(room), true), (padded(room + 1), false), (with("grade", "best".into()), false)] {
+        let put = || Operation::Put { table: "t".to_owned(), item: item.clone(), condition: None };
+        judge(&[event(0, 9, done(put()))], fits);
+        let refusal = event(0, 9, (put(), Answer::UnfitItem));
+        judge(&[refusal.clone(), event(10, 19, read(None))], !fits);
+        judge(&[refusal, event(10, 19, read(Some(item.clone())))], false);
+    }
+}
+
+#[test]
+fn a_batch_has_done_what_it_does_not_give_back() {
+    let stored = || new(1, LONG_AGO_S);
+    let write = |answer| {
+        event(
+            0,
+            9,
+            (Operation::BatchWrite { table: "t".to_owned(), puts: vec![stored()], deletes: Vec::new() }, answer),
+        )
+    };
+    let batch = |items, unprocessed| Answer::Batch { items, unprocessed };
+    let get =
+        |answer| event(10, 19, (Operation::BatchGet { table: "t".to_owned(), keys: vec![key_item(PLACE)] }, answer));
+    let nothing = || batch(Vec::new(), Vec::new());
+    judge(&[write(nothing()), get(batch(vec![stored()], Vec::new()))], true);
+    judge(&[write(nothing()), get(batch(Vec::new(), vec![key_item(PLACE)]))], true);
+    judge(&[write(nothing()), get(nothing())], false);
+    judge(&[write(batch(Vec::new(), vec![stored()])), get(nothing())], true);
+    judge(&[write(Answer::Conflict), get(batch(vec![stored()], Vec::new()))], false);
+}
+
+#[test]
+fn a_scan_leaves_nothing_out() {
+    let first = event(0, 9, done(Operation::Statement(Box::new(put(1, LONG_AGO_S, None)))));
+    let scan = |sort| {
+        let (table, after) = ("t".to_owned(), Some(key_item((PLACE.0, sort))));
+        let scan = Operation::Page { table, of: PageOf::Scan, consistency: Consistency::Strong, limit: None, after };
+        event(10, 19, (scan, Answer::Page { items: Vec::new(), next: None }))
+    };
+    judge(&[first.clone(), scan(PLACE.1)], true);
+    judge(&[first, scan(PLACE.1 - 1)], false);
+}
+
+#[test]
+fn a_select_may_lag_behind_a_get_until_the_transaction_ends() {
+    let writes = writes::asked(&put(1, LONG_AGO_S, None));
+    let transaction = event(0, 50, done(Operation::TransactWrite { writes, token: None }));
+    let get = event(10, 19, read(Some(new(1, LONG_AGO_S))));
+    let select = |from| event(from, from + 9, (Operation::Statement(Box::new(read(None).0)), Answer::Item(None)));
+    judge(&[transaction.clone(), get.clone(), select(20)], true);
+    judge(&[transaction, get, select(60)], false);
 }
