@@ -1,9 +1,9 @@
-//! Tables that have everything at once: sort keys, a local and a global index, a stream, time to live. Items of all sizes are changed by
-//! single writes, batches, transactions and PartiQL, on condition or not, while some of them expire; and one of the two tables is deleted and
-//! made again.
+//! Tables that have everything at once: sort keys, a local and a global index, a stream, a trigger, time to live. Items of all sizes are
+//! changed by single writes, batches, transactions and PartiQL, on condition or not, while some of them expire; and one of the two tables
+//! is deleted and made again.
 //!
-//! Nearly each write has a value of its own, so that whoever sees an item knows whose work it is. A refusal is an answer, too: its reason is
-//! true of the item at some moment of the request, and what was refused is never seen.
+//! Nearly each write has a value of its own, so that whoever sees an item knows whose work it is. A refusal is an answer, too: its reason
+//! is true of the item at some moment of the request, and what was refused is never seen.
 
 mod calls;
 mod item;
@@ -13,14 +13,15 @@ mod tests;
 
 use crate::{
     client::{
-        Answer, BoxFuture, Consistency, Failure, GLOBAL_INDEX, Item, LOCAL_INDEX, Operation, PageOf, Shape,
-        TransactItem, Value,
+        Answer, BoxFuture, Consistency, Delivery, Failure, GLOBAL_INDEX, Item, LOCAL_INDEX, Operation, PageOf, Record,
+        Shape, TransactItem, Value,
     },
     global_index::{Written, add_and_look, check_added, check_entries, compare, compare_added, entry},
     history::Event,
     judging::{PerObject, item, number, text},
     keys::Keys,
     stream::{Reader, check_stream},
+    trigger,
     workload::{Judgement, Session, Workload, make_tables},
     writes,
 };
@@ -28,7 +29,7 @@ use item::{Call, Expiring};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Mutex, PoisonError,
+        Mutex, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -61,6 +62,8 @@ pub struct Everything {
     sent: Mutex<BTreeMap<Place, i64>>,
     padding_bytes: AtomicU64,
     is_being_made: AtomicBool,
+    /// Whether the first table has a trigger: in one run of three, as calls with large items are costly.
+    has_trigger: OnceLock<bool>,
 }
 
 impl Everything {
@@ -72,6 +75,7 @@ impl Everything {
             sent: Mutex::default(),
             padding_bytes: AtomicU64::default(),
             is_being_made: AtomicBool::default(),
+            has_trigger: OnceLock::new(),
         }
     }
 
@@ -96,6 +100,15 @@ impl Everything {
         }
         let _ = make_tables(&*session.client, &*session.surroundings, &[(table, shape)]).await;
         self.is_being_made.store(false, Ordering::Relaxed);
+    }
+
+    /// Waits until the function has been called with these records.
+    async fn await_trigger(&self, session: &Session, records: &[Record]) -> Result<(), Failure> {
+        trigger::enable(session, &self.tables[0]).await?;
+        let values: BTreeSet<i64> = records.iter().filter_map(|record| number(record.new.as_ref()?, "v")).collect();
+        let are_all =
+            |deliveries: &[Delivery]| values.is_subset(&deliveries.iter().map(|delivery| delivery.v).collect());
+        trigger::await_deliveries(session, &self.tables[0], are_all).await
     }
 
     /// Compares a table with its indexes.
@@ -159,6 +172,7 @@ impl Workload for Everything {
 
     fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
+            let has_trigger = *self.has_trigger.get_or_init(|| session.below(3) == 0);
             let operation = match session.below(200) {
                 0 => return add_and_look(session, &self.tables[0]).await.unwrap_or_default(),
                 1 => Operation::DropIndex { table: self.tables[0].clone() },
@@ -168,6 +182,7 @@ impl Workload for Everything {
                     let _ = self.stream.look(session).await;
                     return;
                 }
+                7..=9 if has_trigger => trigger::map(session, &self.tables[0], session.below(4) > 0),
                 _ => self.request(session),
             };
             // Its outcome is in the history.
@@ -175,7 +190,7 @@ impl Workload for Everything {
         })
     }
 
-    /// Items, indexes and stream tell the same, once everything that is due has left.
+    /// Items, indexes, stream and trigger tell the same, once everything that is due has left.
     fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             let made = make_tables(&*session.client, &*session.surroundings, &self.tables()).await;
@@ -183,7 +198,10 @@ impl Workload for Everything {
             for table in &self.tables {
                 self.compare(session, table).await?;
             }
-            self.stream.read_all(session).await?;
+            let records = self.stream.read_all(session).await?;
+            if self.has_trigger.get() == Some(&true) {
+                self.await_trigger(session, &records).await?;
+            }
             for collection in self.keys.used().into_iter().filter(|at| self.table(*at) == self.tables[0]) {
                 for sort in 0..SORTS as i64 {
                     let (table, key) = (self.tables[0].clone(), key_item((collection, sort)));
@@ -191,7 +209,7 @@ impl Workload for Everything {
                 }
             }
             // What a write whose answer was lost did a moment ago is in the stream by now.
-            self.stream.read_all(session).await
+            self.stream.read_all(session).await.map(|_| ())
         })
     }
 

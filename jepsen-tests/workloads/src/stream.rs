@@ -2,6 +2,7 @@
 //! item's records chain from one to the next and end with the item; of a transaction there are all records or none.
 
 mod authors;
+mod deliveries;
 mod reader;
 
 use crate::{
@@ -94,7 +95,7 @@ impl Workload for Streams {
             self.reader.read_all(session).await?;
             self.keys.read_used(session, |key| vec![self.read(key)]).await?;
             // What a write whose answer was lost did a moment ago is in the stream by now.
-            self.reader.read_all(session).await
+            self.reader.read_all(session).await.map(|_| ())
         })
     }
 
@@ -114,6 +115,7 @@ pub(crate) fn check_stream(history: &[Event], table: &str, judgement: &mut Judge
     check_writes(history, table, &seen, judgement);
     check_items(history, table, &seen, judgement);
     authors::check_authors(history, table, &seen, judgement);
+    deliveries::check_deliveries(history, &seen, judgement);
 }
 
 const PARENTS: &str = "a child is listed behind its parent, which is closed";

@@ -28,23 +28,40 @@ impl Triggers {
     fn read(&self, key: u64) -> Operation {
         Operation::Get { table: self.table.clone(), key: key_item(key), consistency: Consistency::Strong }
     }
+}
 
-    fn map(&self, session: &Session, enabled: bool) -> Operation {
-        let mapping = MappingShape {
-            enabled,
-            batch_size: 1 + session.below(12) as u32,
-            parallelization: 1 + session.below(4) as u32,
-            bisects: session.below(2) == 0,
-        };
-        Operation::Map { table: self.table.clone(), mapping }
+/// Makes or changes a table's mapping, with settings by chance.
+pub(crate) fn map(session: &Session, table: &str, enabled: bool) -> Operation {
+    let mapping = MappingShape {
+        enabled,
+        batch_size: 1 + session.below(12) as u32,
+        parallelization: 1 + session.below(4) as u32,
+        bisects: session.below(2) == 0,
+    };
+    Operation::Map { table: table.to_owned(), mapping }
+}
+
+pub(crate) async fn enable(session: &Session, table: &str) -> Result<(), Failure> {
+    match session.call(map(session, table, true)).await? {
+        Answer::Mapped => Ok(()),
+        other => Err(Failure::Unknown(format!("the mapping is not enabled: {other:?}"))),
     }
+}
 
-    async fn deliveries(&self, session: &Session) -> Result<Vec<Delivery>, Failure> {
-        match session.call(Operation::Deliveries { table: self.table.clone() }).await? {
-            Answer::Deliveries(deliveries) => Ok(deliveries),
-            other => Err(Failure::Unknown(format!("deliveries were expected, not {other:?}"))),
+/// Waits until the function has seen all. It is called as fast as it answers, and sometimes it fails.
+pub(crate) async fn await_deliveries(
+    session: &Session,
+    table: &str,
+    are_all: impl Fn(&[Delivery]) -> bool,
+) -> Result<(), Failure> {
+    for _ in 0..40 {
+        match session.call(Operation::Deliveries { table: table.to_owned() }).await? {
+            Answer::Deliveries(deliveries) if are_all(&deliveries) => return Ok(()),
+            Answer::Deliveries(_) => session.surroundings.sleep(std::time::Duration::from_millis(500)).await,
+            other => return Err(Failure::Unknown(format!("deliveries were expected, not {other:?}"))),
         }
     }
+    Err(Failure::Unknown("the function was not called with everything".to_owned()))
 }
 
 fn key_item(key: u64) -> crate::Item {
@@ -65,8 +82,8 @@ impl Workload for Triggers {
             let (key, value) = self.keys.choose(session);
             // Outcomes are in the history. The mapping is made early, and changed now and then.
             let _ = match session.below(60) {
-                0 => session.call(self.map(session, session.below(3) > 0)).await,
-                _ if value <= 5 => session.call(self.map(session, true)).await,
+                0 => session.call(map(session, &self.table, session.below(3) > 0)).await,
+                _ if value <= 5 => session.call(map(session, &self.table, true)).await,
                 _ => session.call(self.count(key)).await,
             };
         })
@@ -74,25 +91,18 @@ impl Workload for Triggers {
 
     fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            match session.call(self.map(session, true)).await? {
-                Answer::Mapped => {}
-                other => return Err(Failure::Unknown(format!("the mapping is not enabled: {other:?}"))),
-            }
+            enable(session, &self.table).await?;
             let mut wanted = BTreeMap::new();
             for key in self.keys.used() {
                 if let Answer::Item(Some(found)) = session.call(self.read(key)).await? {
                     wanted.insert(format!("item {key}"), number(&found, "v").unwrap_or_default());
                 }
             }
-            // The function is called as fast as it answers, and sometimes it fails.
-            for _ in 0..40 {
-                let last = last_counts(&self.deliveries(session).await?);
-                if wanted.iter().all(|(pk, count)| last.get(pk).is_some_and(|last| last >= count)) {
-                    return Ok(());
-                }
-                session.surroundings.sleep(std::time::Duration::from_millis(500)).await;
-            }
-            Err(Failure::Unknown("the function was not called with everything".to_owned()))
+            let are_all = |deliveries: &[Delivery]| {
+                let last = last_counts(deliveries);
+                wanted.iter().all(|(pk, count)| last.get(pk).is_some_and(|last| last >= count))
+            };
+            await_deliveries(session, &self.table, are_all).await
         })
     }
 

@@ -19,6 +19,8 @@ def handle(event, context):
         if random.random() < 0.01:
             return {"batchItemFailures": [{"itemIdentifier": record["dynamodb"]["SequenceNumber"]}]}
         image = record["dynamodb"].get("NewImage", {})
+        if "v" not in image:
+            continue
         ask("UpdateItem", {
             "TableName": os.environ["SEEN"], "Key": {"pk": image["pk"]},
             "UpdateExpression": "SET seen = list_append(if_not_exists(seen, :none), :one)",

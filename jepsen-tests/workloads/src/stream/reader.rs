@@ -1,7 +1,7 @@
 //! Reads the shards of a table's stream, as an application would.
 
 use crate::{
-    client::{Answer, Failure, Operation, Shard},
+    client::{Answer, Failure, Operation, Record, Shard},
     workload::Session,
 };
 
@@ -18,12 +18,12 @@ impl Reader {
     }
 
     /// Every shard from its beginning on.
-    pub async fn read_all(&self, session: &Session) -> Result<(), Failure> {
-        let stream = self.stream(session).await?;
+    pub async fn read_all(&self, session: &Session) -> Result<Vec<Record>, Failure> {
+        let (stream, mut found) = (self.stream(session).await?, Vec::new());
         for shard in self.shards(session, &stream).await? {
-            self.read_shard(session, (&stream, &shard.id), None, READS_MAX).await?;
+            found.extend(self.read_shard(session, (&stream, &shard.id), None, READS_MAX).await?);
         }
-        Ok(())
+        Ok(found)
     }
 
     /// A few reads of a shard, one of those listed, the second time from where the first ended.
@@ -32,8 +32,10 @@ impl Reader {
         let shards = self.shards(session, &stream).await?;
         let Some(shard) = shards.get(session.below(shards.len() as u64) as usize) else { return Ok(()) };
         let place = (stream.as_str(), shard.id.as_str());
-        let last = self.read_shard(session, place, None, 1 + session.below(4) as usize).await?;
-        self.read_shard(session, place, last, 1 + session.below(4) as usize).await.map(|_| ())
+        let last = self.read_shard(session, place, None, 1 + session.below(4) as usize).await?.pop();
+        self.read_shard(session, place, last.map(|record| record.sequence), 1 + session.below(4) as usize)
+            .await
+            .map(|_| ())
     }
 
     async fn stream(&self, session: &Session) -> Result<String, Failure> {
@@ -71,8 +73,8 @@ impl Reader {
         (stream, shard): (&str, &str),
         after: Option<String>,
         reads_max: usize,
-    ) -> Result<Option<String>, Failure> {
-        let (stream, shard, mut last) = (stream.to_owned(), shard.to_owned(), after.clone());
+    ) -> Result<Vec<Record>, Failure> {
+        let (stream, shard, mut found) = (stream.to_owned(), shard.to_owned(), Vec::new());
         let mut iterator =
             match session.call(Operation::ShardIterator { table: self.table.clone(), stream, shard, after }).await? {
                 Answer::Iterator(iterator) => iterator,
@@ -82,13 +84,13 @@ impl Reader {
             let limit = 1 + session.below(20) as u32;
             match session.call(Operation::Records { table: self.table.clone(), iterator, limit }).await? {
                 Answer::Records { records, next: Some(next) } if !records.is_empty() => {
-                    last = records.last().map(|record| record.sequence.clone());
+                    found.extend(records);
                     iterator = next;
                 }
-                Answer::Records { .. } => return Ok(last),
+                Answer::Records { records, .. } => return Ok([found, records].concat()),
                 other => return Err(Failure::Unknown(format!("records were expected, not {other:?}"))),
             }
         }
-        Ok(last)
+        Ok(found)
     }
 }

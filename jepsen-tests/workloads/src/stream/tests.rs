@@ -178,3 +178,16 @@ fn a_removal_names_who_made_it() {
     refused(&streams(), &history(service(), true, 99));
     refused(&streams(), &history(Some(("Service".to_owned(), "another".to_owned())), false, 100));
 }
+
+#[test]
+fn a_function_sees_what_the_stream_has_in_its_order() {
+    let history = |values: &[i64]| {
+        let deliveries = values.iter().map(|v| crate::Delivery { pk: "item 1".to_owned(), v: *v }).collect();
+        at([good(), vec![(Operation::Deliveries { table: "t".to_owned() }, Answer::Deliveries(deliveries))]].concat())
+    };
+    sound(&streams(), &history(&[5]));
+    sound(&streams(), &history(&[5, 6, 5, 6, 0]));
+    for values in [&[6][..], &[6, 5], &[5, 6, 7]] {
+        refused(&streams(), &history(values));
+    }
+}
