@@ -213,7 +213,8 @@ impl Name {
             (_, Some(Err(Failure::Definite(_)))) => {}
             (Operation::CreateTable { .. }, Some(Ok(answer))) => match (self.known, answer) {
                 (Known::Absent, Answer::Table(_)) => {
-                    self.written.clear();
+                    // A write without an answer may still happen, and goes to the table that has the name then.
+                    self.written.retain(|_, is_done| !*is_done);
                     self.lives += 1;
                     self.become_known(Known::Made, at);
                 }
@@ -239,7 +240,9 @@ impl Name {
             (Operation::Put { item, .. }, outcome) => {
                 let is_done = matches!(outcome, Some(Ok(Answer::Written(_))));
                 let key = (format!("{:?}", item.get("pk")), number(item, "sk").unwrap_or_default());
-                self.written.insert(key, is_done);
+                if is_done || event.is_unknown() {
+                    self.written.insert(key, is_done);
+                }
                 self.must_be_there(outcome.as_ref(), witnesses, judgement);
             }
             (Operation::Page { .. }, Some(Ok(Answer::Page { .. }))) if self.known == Known::Absent => {

@@ -79,6 +79,15 @@ fn lost_tables_lost_items_and_revenants_are_refused() {
 }
 
 #[test]
+fn a_write_without_an_answer_may_come_to_the_next_table() {
+    use TableStatus::Active;
+    let mut history =
+        life(&[create(), is(Active), put(1), delete(), look(Answer::NoSuchTable), create(), is(Active), scan(&[1])]);
+    history[2] = Event { group: 1, ..unknown(20, put(1).0) };
+    sound(&tables(), &history);
+}
+
+#[test]
 fn a_table_that_is_said_to_be_gone_cannot_be_read() {
     let gone = [create(), is(TableStatus::Active), delete(), look(Answer::NoSuchTable)];
     sound(&tables(), &life(&[&gone[..], &[(scan(&[]).0, Answer::NoSuchTable)]].concat()));
