@@ -197,7 +197,10 @@ impl BatchWriteItem {
                         if !error.is_unprocessed() {
                             return Err(error);
                         }
-                        refused.get_or_insert(error);
+                        // An error that says "nothing was done" must not stand for a write that may have had its effect.
+                        if refused.is_none() || matches!(error, ApiError::Internal(_) | ApiError::Unavailable(_)) {
+                            refused = Some(error);
+                        }
                         None
                     }
                     None => None,

@@ -1,6 +1,8 @@
 //! What Query, Scan and the batches refuse, in DynamoDB's words.
 
 use super::{invalid, refused, taken};
+use crate::{ApiError, operation::BatchWriteItem};
+use stator_partition::Refusal;
 
 fn query(rest: &str) -> String {
     format!(
@@ -143,6 +145,16 @@ fn segments_come_in_pairs() {
         "ValidationException: The provided starting key is invalid: Invalid ExclusiveStartKey. Please use ExclusiveStartKey \
          with correct Segment. TotalSegments: 2 Segment: "
     ));
+}
+
+#[test]
+fn a_batch_that_may_have_written_is_not_told_that_nothing_was_done() {
+    let delete = |song| format!(r#"{{"DeleteRequest":{{"Key":{{"song":{{"S":"{song}"}}}}}}}}"#);
+    let body = format!(r#"{{"RequestItems":{{"music":[{},{}]}}}}"#, delete("a"), delete("b"));
+    let batch = BatchWriteItem::parse(body.as_bytes()).expect("it is sound");
+    for order in [[Refusal::Overloaded, Refusal::DeadlinePassed], [Refusal::DeadlinePassed, Refusal::Overloaded]] {
+        assert!(matches!(batch.sort(order.map(Err).into()), Err(ApiError::Internal(_))));
+    }
 }
 
 #[test]
