@@ -51,7 +51,8 @@ def test_five_nodes_become_three_while_clients_work(five, monkeypatch):
     run(first, "nodes", "remove", 2, "--no-wait")
     assert "node 3 is removed" in run(first, "nodes", "remove", 3)
     for node in five.nodes[1:3]:
-        node.process.wait(60)
+        assert node.process.wait(60) == 0, "so that its supervisor does not start it again"
+        assert "all are sealed" in run(node, "audit", "verify")
     works_on(clients)
     end_without_loss(five, clients)
 

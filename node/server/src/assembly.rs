@@ -17,7 +17,7 @@ use crate::{
         size::Size,
     },
     show,
-    shutdown::{Signals, failed},
+    shutdown::{Signals, failed, removal},
     sockets::{Sockets, accelerator},
     waiting::Waiting,
 };
@@ -249,7 +249,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
     join_policy.begin(links.clone());
     let region = standing.member.region.clone();
     let root_key = root_key(&mut node_settings, &node, &audit, &endpoint_url, &region).await?;
-    let following = standing.follow(node.clone(), network.clone(), opened.failure.clone());
+    let following = standing.follow(node.clone(), network.clone());
     let mut background =
         vec![tokio::spawn(following), tokio::spawn(flush_often(opened.rows.clone(), opened.failure.clone()))];
     background.extend(sockets.signpost.map(|signpost| tokio::spawn(signpost.keep())));
@@ -380,13 +380,16 @@ impl Running {
         format!("data: {}{new}", show::path(self.directory.path()))
     }
 
-    /// Serves until a signal comes, then stops in order; or until the node must not go on, which is an error.
+    /// Serves until a signal comes or the node is removed, then stops in order; or until the node must not go on, which is an error.
     async fn until_stopped(self, mut signals: Signals) -> Result<(), ServerError> {
         let mut failure = self.failure.subscribe();
         tokio::select! {
             biased;
             reason = failed(&mut failure) => return Err(ServerError::Stopped(reason)),
-            reason = self.network.outcast() => return Err(ServerError::Stopped(reason)),
+            removed = removal(&self.node, &self.network) => {
+                removed?;
+                tracing::info!("this node was removed from the cluster; to come back it has to join with an empty directory");
+            }
             () = signals.next() => {}
         }
         tracing::info!("stopping");

@@ -14,7 +14,6 @@ use stator_environment::{Environment, Network};
 use stator_storage::DataDirectory;
 use stator_transport::{Credentials, JoinReply, JoinRequest, JoinSecret, NodeKey, TonicNetwork, TransportError, join};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::sync::watch;
 
 const REGION_DEFAULT: &str = "us-east-1";
 const ACCOUNT_DEFAULT: &str = "000000000000";
@@ -143,22 +142,14 @@ impl Standing {
     }
 
     /// Runs for as long as the node does: keeps addresses for the next start, and shuts out who was removed.
-    pub async fn follow(
-        mut self,
-        node: Arc<Node>,
-        network: Arc<TonicNetwork>,
-        failure: Arc<watch::Sender<Option<String>>>,
-    ) {
+    pub async fn follow(mut self, node: Arc<Node>, network: Arc<TonicNetwork>) {
         loop {
             let catalog = node.catalog();
             let mut contacts = BTreeMap::new();
             for other in catalog.nodes() {
                 match other.state {
-                    NodeState::Removed if other.id == node.id() => {
-                        failure.send_replace(Some("this node was removed from the cluster; to come back it has to join with an empty directory".to_owned()));
-                    }
+                    _ if other.id == node.id() => {}
                     NodeState::Removed => network.forget(other.id),
-                    NodeState::Joined if other.id == node.id() => {}
                     NodeState::Joined => {
                         network.require_start(other.id, other.info.start_counter);
                         contacts.insert(other.id.to_string(), other.info.peer_address.clone());

@@ -1,7 +1,10 @@
 //! What ends a node: a signal, or the word that it must not go on.
 
 use crate::error::ServerError;
-use std::{fs, future::pending};
+use stator_catalog::{Catalog, NodeState, decommission::is_leaving};
+use stator_cluster::{Deadline, Node};
+use stator_transport::TonicNetwork;
+use std::{fs, future::pending, time::Duration};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::watch,
@@ -61,6 +64,20 @@ fn minds_hangup() -> bool {
     let ignored = ignored.and_then(|signals| u64::from_str_radix(signals.trim(), 16).ok());
     // The lowest bit is signal 1, SIGHUP.
     ignored.is_some_and(|signals| signals & 1 == 0)
+}
+
+/// Waits until the node has left its cluster as it was asked to. An error: the others refuse it, and it did not know why.
+pub async fn removal(node: &Node, network: &TonicNetwork) -> Result<(), ServerError> {
+    let is_removed = |catalog: &Catalog| catalog.node(node.id()).is_some_and(|own| own.state == NodeState::Removed);
+    tokio::select! {
+        biased;
+        true = node.catalog_becomes(is_removed, Deadline(Duration::MAX)) => Ok(()),
+        // The others may shut it out before it has the catalog that says so.
+        reason = network.outcast() => match is_leaving(&node.catalog(), node.id()) {
+            true => Ok(()),
+            false => Err(ServerError::Stopped(reason)),
+        },
+    }
 }
 
 /// Waits until something that cannot be mended is told.

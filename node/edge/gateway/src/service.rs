@@ -117,7 +117,19 @@ impl CompletedRequest<'_> {
         let (id, operation, took_us) = (self.id.as_str(), &*self.operation, self.took.as_micros() as u64);
         let peer = self.peer.address.map(tracing::field::display);
         if status >= 500 {
-            tracing::warn!(request = id, caller, peer, service, operation, resource, status, took_us, "request failed");
+            let error = self.error.as_deref();
+            tracing::warn!(
+                request = id,
+                caller,
+                peer,
+                service,
+                operation,
+                resource,
+                status,
+                error,
+                took_us,
+                "request failed"
+            );
         } else {
             tracing::debug!(request = id, caller, peer, service, operation, resource, status, took_us, "request");
         }

@@ -10,6 +10,11 @@ use stator_audit::{Verified, verify};
 
 pub fn run(AuditCommand::Verify { target, folder, public_key }: AuditCommand) -> Result<(), ServerError> {
     let data = || data_directory(target.data.clone());
+    if folder.is_some() && public_key.is_none() && target.data.is_none() {
+        let advice =
+            "give --public-key with --folder, as `stator audit verify` tells it on the node; or that node's --data";
+        return Err(ServerError::Usage(advice.to_owned()));
+    }
     let folder = folder.map_or_else(|| data().map(|data| data.join(FOLDER)), Ok)?;
     let key = public_key.map_or_else(|| read_key(&data()?).map(|key| key.public()), Ok)?;
     let Verified { first, last, sealed } =

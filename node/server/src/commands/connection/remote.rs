@@ -64,7 +64,11 @@ impl Remote {
         stream.set_nodelay(true)?;
         let Some(tls) = &self.tls else { return exchange(stream, request).await };
         let stream = tls.connect(ServerName::try_from(host.to_owned())?, stream).await;
-        let advice = |error| format!("{error}. For a certificate of your own, name its file in AWS_CA_BUNDLE");
+        let advice = |error| {
+            format!(
+                "{error}. For a certificate of your own, name its file in AWS_CA_BUNDLE; without TLS, write http://"
+            )
+        };
         exchange(stream.map_err(advice)?, request).await
     }
 
