@@ -37,7 +37,7 @@ pub fn readiness(node: &Node) -> Result<(), String> {
     let Some(missing) = NoMajority::seen_by(node) else { return Ok(()) };
     // Where a large cluster has lost some partitions, all of its nodes lack them alike. If they all left the balancer, nobody would be
     // served the rest.
-    let serves_the_rest = heard.len() > silent.len() && missing.groups < catalog.partitions().count();
+    let serves_the_rest = heard.len() > silent.len() && missing.groups.len() < catalog.partitions().count();
     if serves_the_rest { Ok(()) } else { Err(missing.to_string()) }
 }
 
@@ -89,7 +89,7 @@ impl Collector for HealthMetrics {
             (
                 "stator_cluster_groups_without_majority",
                 "Partitions, and the catalog, of whose voters this node hears no more than half",
-                NoMajority::seen_by(&self.node).map_or(0, |missing| missing.groups as u64),
+                NoMajority::seen_by(&self.node).map_or(0, |missing| missing.groups.len() as u64),
             ),
         ] {
             ConstGauge::new(value as i64).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;

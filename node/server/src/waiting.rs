@@ -111,5 +111,8 @@ fn reason(silent: &BTreeMap<NodeId, String>) -> String {
     if silent.is_empty() {
         return "the node starts, and waits for the catalog's leader".to_owned();
     }
-    format!("the node starts, and has found {}", NoMajority { groups: 1, silent: silent.keys().copied().collect() })
+    format!(
+        "the node starts, and has found {}",
+        NoMajority { silent: silent.keys().copied().collect(), ..NoMajority::default() }
+    )
 }

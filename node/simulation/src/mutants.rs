@@ -74,7 +74,7 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         Mutant::ReadOnFollower | Mutant::StrongAsEventual | Mutant::ReplyBeforeApplied | Mutant::LeaveIndexEntry => {
             INDEXED
         }
-        Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 48),
+        Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 101),
         Mutant::ForgetIds | Mutant::NewIdForEachAttempt | Mutant::AppliedApart => COUNTED,
         Mutant::SkipRowBetweenPages => swarm(&["set"], 12, 1),
         Mutant::PurgeTooEarly => swarm(&[], 12, 34),
@@ -138,6 +138,10 @@ fn schedule_for(mutant: Mutant) -> Option<Schedule> {
         Mutant::ReadDroppedRows | Mutant::ReopenRemoved => schedules::DROPPED_REPLICA,
         Mutant::IgnoreStall => schedules::STALLED_DISK,
         Mutant::TrustOwnClock => schedules::WRONG_CLOCK,
+        Mutant::TransferBesideChange => schedules::SUCCESSOR_DROPPED,
+        Mutant::ChangeToDeadVoters => schedules::DEATH_WHILE_LEAVING,
+        Mutant::WaitForOwnCatalog => schedules::FORGOTTEN_CLUSTER,
+        Mutant::RefuseByOldCopy => schedules::OLD_COPY_OF_INDEX,
         Mutant::BirthByClock => schedules::CLOCKS_SET_BACK,
         Mutant::SweepOldestOnly => schedules::SICK_HOME,
         Mutant::SkipTermGuard => schedules::OTHER_TERM,

@@ -87,6 +87,8 @@ schedules! {
     OLD_COPY_OF_NEW_TABLE = "old-copy-of-new-table", regressions::old_copy_of_new_table;
     /// A table is deleted and made again behind a node's back.
     OLD_COPY_OF_TABLE_MADE_AGAIN = "old-copy-of-table-made-again", regressions::old_copy_of_table_made_again;
+    /// A global index is added behind a node's back, and later deleted and added again.
+    OLD_COPY_OF_INDEX = "old-copy-of-index", regressions::old_copy_of_index;
     /// Power is lost everywhere right after a node has joined.
     POWER_LOST_AT_JOINING = "power-lost-at-joining", regressions::power_lost_at_joining;
     /// Three regions have a table together while lines are cut, nodes die and clocks are wrong.
@@ -111,6 +113,12 @@ schedules! {
     DISK_FAILS_AT_OPENING = "disk-fails-at-opening", regressions::disk_fails_at_opening;
     /// An operator makes five nodes three without waiting, one of these dies, and he tries to remove another.
     HASTY_OPERATOR = "hasty-operator", operators::hasty_operator;
+    /// One of three nodes is to leave, and another one dies before the groups have changed.
+    DEATH_WHILE_LEAVING = "death-while-leaving", operators::death_while_leaving;
+    /// A leader is about to hand over to a voter, and is told to drop all others.
+    SUCCESSOR_DROPPED = "successor-dropped", operators::successor_dropped;
+    /// The founder loses its replica of the catalog while it is cut off, and starts with a copy in which it is alone.
+    FORGOTTEN_CLUSTER = "forgotten-cluster", operators::forgotten_cluster;
     /// Two of three nodes are lost for good, and the cluster is recovered from the third.
     LOST_MAJORITY = "lost-majority", operators::lost_majority;
     /// Three of five nodes are lost for good, and with them all replicas of a partition.

@@ -40,6 +40,10 @@ impl Door for StrongDoor {
         self.0.submit(table, token, command, Consistency::Strong, deadline)
     }
 
+    fn birth(&self) -> Timestamp {
+        self.0.birth()
+    }
+
     fn submit_born(
         &self,
         table: TableId,

@@ -18,6 +18,9 @@ pub const REPLICAS_MAX: usize = 3;
 /// Replicas of the catalog's own group on a larger cluster.
 pub const CATALOG_REPLICAS_MAX: usize = 5;
 
+/// The first format of a cluster whose nodes go on voting while they leave.
+const LEAVING_FORMAT: u32 = 3;
+
 /// Read and write units a second of one partition at DynamoDB.
 pub const PARTITION_READ_UNITS: u64 = 3_000;
 pub const PARTITION_WRITE_UNITS: u64 = 1_000;
@@ -99,11 +102,14 @@ impl ReplicaPlacer {
                 }
             }
         }
-        let voter_of_two = catalog
+        let catalogs_voter = catalog
             .partition(PartitionId::CATALOG)
             .and_then(|group| group.members.iter().find(|member| member.role == Role::Voter))
             .map(|member| member.node)
             .filter(|node| nodes.contains_key(node));
+        // A leaving third node may keep the catalog going while that one is dead.
+        let answers = |node: &NodeId| !avoid.contains(node) || catalog.format() < LEAVING_FORMAT;
+        let voter_of_two = catalogs_voter.into_iter().chain(nodes.keys().copied()).find(answers);
         ReplicaPlacer { nodes, voter_of_two }
     }
 

@@ -99,8 +99,9 @@ pub enum CatalogRefusal {
     #[error(transparent)]
     Dax(#[from] DaxRefusal),
     #[error(
-        "without node {node}, partition {partition} would have no majority of living voters: no answer from {}. Start what is down, \
-         or remove that first; if a majority is lost for good, see `stator recover`",
+        "without node {node}, {} would have no majority of living voters: no answer from {}. Start what is down. What is gone \
+         for good is removed before any node that runs; if even that is refused, see `stator recover`",
+        if *.partition == PartitionId::CATALOG { "the catalog".to_owned() } else { format!("partition {}", .partition) },
         name_nodes(.silent)
     )]
     NoMajorityLeft { node: NodeId, partition: PartitionId, silent: BTreeSet<NodeId> },

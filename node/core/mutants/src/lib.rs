@@ -185,6 +185,14 @@ mutants! {
     IgnoreStall = "ignore-stall",
     /// A node goes by its own wall clock, whatever the others show.
     TrustOwnClock = "trust-own-clock",
+    /// A leader drops a voter while it is about to transfer its leadership to that one.
+    TransferBesideChange = "transfer-beside-change",
+    /// A group changes to voters of which most have just died.
+    ChangeToDeadVoters = "change-to-dead-voters",
+    /// A node waits for its own replica of the catalog, though that finds no leader.
+    WaitForOwnCatalog = "wait-for-own-catalog",
+    /// A node refuses to read an index that its copy of the catalog does not have yet.
+    RefuseByOldCopy = "refuse-by-old-copy",
     /// Commands are born by the clock, also when partitions have been further than that.
     BirthByClock = "birth-by-clock",
     /// The sweep of transactions takes the oldest ones, also if they wait for a partition that does not answer.

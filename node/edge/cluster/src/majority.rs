@@ -1,15 +1,15 @@
 //! Which groups have no majority among the nodes that this one hears.
 
-use crate::node::Node;
-use stator_catalog::{PartitionDescription, Role, cluster::name_nodes};
-use stator_item::NodeId;
+use crate::{host::voters, node::Node};
+use stator_catalog::{Catalog, Member, PartitionDescription, cluster::name_nodes, placement::has_majority};
+use stator_item::{NodeId, PartitionId};
 use std::{collections::BTreeSet, fmt};
 
 /// Groups that can neither write nor read strongly, and the nodes that they lack.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NoMajority {
     /// The catalog's is one of them.
-    pub groups: usize,
+    pub groups: BTreeSet<PartitionId>,
     pub silent: BTreeSet<NodeId>,
 }
 
@@ -24,15 +24,24 @@ impl NoMajority {
         let (catalog, alive) = (node.catalog(), node.alive());
         let mut found = NoMajority::default();
         for group in catalog.partitions().filter(|group| is_meant(group)) {
-            let voters = group.members.iter().filter(|member| member.role == Role::Voter).map(|member| member.node);
-            let silent = voters.clone().filter(|node| !alive.contains(node));
-            if 2 * silent.clone().count() >= voters.count() {
-                found.groups += 1;
-                found.silent.extend(silent);
+            let needed = std::iter::once(&group.members[..]).chain(begun_plan(node, &catalog, group.id));
+            for members in needed.filter(|members| !has_majority(&catalog, members, &alive)) {
+                found.groups.insert(group.id);
+                found.silent.extend(voters(members).map(|(_, node)| node).filter(|node| !alive.contains(node)));
             }
         }
-        (!found.silent.is_empty()).then_some(found)
+        (!found.groups.is_empty()).then_some(found)
     }
+}
+
+/// The planned members of a group, if its replica on this node shows that the group has come to depend on them.
+fn begun_plan<'a>(node: &Node, catalog: &'a Catalog, partition: PartitionId) -> Option<&'a [Member]> {
+    let planned = &catalog.plan(partition)?.members;
+    let present = match partition {
+        PartitionId::CATALOG => node.client.replica()?.group.members(),
+        _ => node.host.replica(partition)?.group().members(),
+    };
+    (present.changing || present.voters == voters(planned).collect()).then_some(planned)
 }
 
 impl fmt::Display for NoMajority {

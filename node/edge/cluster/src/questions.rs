@@ -89,6 +89,8 @@ impl Node {
         };
         match answer {
             Answer::Done => Ok(()),
+            Answer::Failed(reason) => Err(reason),
+            Answer::NotLeader { .. } => Err("its leader is changing".to_owned()),
             other => Err(format!("{other:?}")),
         }
     }

@@ -123,7 +123,8 @@ impl Plan {
         if self.change.lost != *lost {
             return Err(RecoveryError::OthersSilent(self.change.lost));
         }
-        tracing::warn!(plan = ?self.change, "groups without a majority begin anew; writes that only lost nodes had are lost");
+        let (lost, groups) = (name_nodes(lost), self.change.groups.len());
+        tracing::warn!(lost, groups, "groups without a majority begin anew; writes that only lost nodes had are lost");
         // The catalog comes first: nodes open the replicas that it names when it has applied its log.
         for survivor in self.change.groups.values().flatten() {
             restart(node, survivor.member).await?;

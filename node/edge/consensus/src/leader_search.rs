@@ -246,7 +246,7 @@ async fn inquire(replica: &Replica, vote: VoteRecord, last: LogPosition) -> Grou
     }
 }
 
-async fn ask(
+pub(crate) async fn ask(
     replica: &Replica,
     vote: VoteRecord,
     last: LogPosition,

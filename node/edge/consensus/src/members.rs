@@ -1,13 +1,14 @@
 //! Changes of a group's members and of its leader.
 
 use crate::{
-    ConsensusError, Member,
+    ConsensusError, LogPosition, Member,
     encoding::{VoteRecord, encode},
-    quiescence,
+    leader_search, quiescence,
     raft_types::{MembershipRecord, Types, member},
     replica::{Replica, Running, applied_of, fatal_error, leader_of, leadership},
     wire::{Request, RequestBody, Response},
 };
+use futures::future::join_all;
 use openraft::{
     ChangeMembers, RaftMetrics, ServerState,
     errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError},
@@ -15,6 +16,7 @@ use openraft::{
 use stator_environment::Service;
 use stator_format::decode;
 use stator_item::{NodeId, ReplicaId};
+use stator_mutants::Mutant;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -111,6 +113,10 @@ pub(crate) async fn change(
         voter_ids.iter().copied().filter(|id| !before.voters.iter().all(|set| set.contains(id))).collect();
     caught_up(replica, &running, &new_voters).await?;
     if before.voters.len() != 1 || !before.voters.contains(&voter_ids) {
+        let _turn = replica.choosing_voters.lock().await;
+        if !has_living_majority(replica, &running, voters).await && !stator_mutants::is(Mutant::ChangeToDeadVoters) {
+            return Err(ConsensusError::Refused("too few of the future voters answer".to_owned()));
+        }
         // `true` keeps former voters as learners for now, as `learners` may name them.
         let change = ChangeMembers::ReplaceAllVoters(voter_ids);
         running.raft.change_membership(change, true).await.map_err(write_error)?;
@@ -120,6 +126,16 @@ pub(crate) async fn change(
         running.raft.change_membership(ChangeMembers::RemoveNodes(extra), true).await.map_err(write_error)?;
     }
     Ok(())
+}
+
+/// Whether most of these voters answer now. From the first entry of a change on the group needs them, and that cannot be taken back
+/// without them. The caller's knowledge of who is alive is seconds old.
+async fn has_living_majority(replica: &Replica, running: &Running, voters: &[Member]) -> bool {
+    let vote = running.look(|metrics| VoteRecord::of(&metrics.vote));
+    let answers = voters.iter().map(async |&(to, node)| {
+        to == replica.id || leader_search::ask(replica, vote, LogPosition { term: 0, index: 0 }, to, node).await.is_ok()
+    });
+    2 * join_all(answers).await.into_iter().filter(|has_answered| *has_answered).count() > voters.len()
 }
 
 /// A leader that is to leave transfers its leadership to a member that stays. The new leader then has to make the change.
@@ -158,6 +174,10 @@ pub(crate) async fn transfer(replica: &Arc<Replica>, to: ReplicaId) -> Result<()
         return Ok(());
     }
     quiescence::wake(replica, &running);
+    let Ok(turn) = replica.choosing_voters.try_lock() else {
+        return Err(ConsensusError::Refused("the voters are changing, or another transfer begins".to_owned()));
+    };
+    let turn = Some(turn).filter(|_| !stator_mutants::is(Mutant::TransferBesideChange));
     // openraft never cancels a transfer, and the group has no leader until the next election. So the target must be able to win it.
     let ready = running.look(|metrics| {
         let is_voter = MembershipRecord::of(&metrics.membership_config).voters.iter().all(|set| set.contains(&to.0));
@@ -175,6 +195,7 @@ pub(crate) async fn transfer(replica: &Arc<Replica>, to: ReplicaId) -> Result<()
     // From here on nothing more is lent.
     replica.node.environment.sleep(replica.lent()).await;
     running.raft.trigger().transfer_leader(to.0).await.map_err(|fatal| fatal_error(&fatal))?;
+    drop(turn);
     let mut leadership = replica.leadership.subscribe();
     loop {
         let now = *leadership.borrow_and_update();

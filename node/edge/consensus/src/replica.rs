@@ -88,6 +88,9 @@ pub(crate) struct Replica {
     /// The last term in which a transfer was tried. A vote for the new leader may be under way for as long as that term lasts, and
     /// such votes ignore the no-vote time: so there is no lease in that term any more.
     transfer_term: AtomicU64,
+    /// Held from the look at a transfer's target until the transfer has begun, and while voters change. A leader that transferred to
+    /// a replica which had just lost its vote would wait for it for ever, if it is the only voter left.
+    pub(crate) choosing_voters: tokio::sync::Mutex<()>,
     /// Until when other nodes may answer reads on the strength of this replica's lease, in milliseconds of the elapsed clock.
     lent_until_ms: AtomicU64,
     pub(crate) quiescence: Quiescence,
@@ -120,6 +123,7 @@ impl Replica {
             catch_up: Mutex::default(),
             votes_from: Mutex::new(now),
             transfer_term: AtomicU64::new(0),
+            choosing_voters: tokio::sync::Mutex::new(()),
             lent_until_ms: AtomicU64::new(0),
             quiescence: Quiescence::new(now),
             check_quorum: CheckQuorum::default(),

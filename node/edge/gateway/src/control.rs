@@ -169,6 +169,11 @@ impl OperationHandler<'_> {
         self.gateway.tables.newest(self.deadline).await
     }
 
+    /// Brings this node's copy up to the leader's, before a request is refused for what the copy lacks.
+    pub(crate) async fn refresh_catalog(&self) -> Result<(), ApiError> {
+        self.gateway.tables.fresh(self.deadline).await.map(drop).ok_or_else(ApiError::internal)
+    }
+
     pub(crate) async fn change(&self, change: Change) -> Result<Outcome, ApiError> {
         self.gateway.tables.change(change, self.deadline).await.map_err(|error| match error {
             ChangeError::Refused(refusal) => refusal.into(),

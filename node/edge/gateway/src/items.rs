@@ -12,12 +12,18 @@ use stator_api::{
         TableReference, Tables as TablesByName,
     },
 };
-use stator_catalog::TableDescription;
+use stator_catalog::{GlobalIndex, TableDescription};
+use stator_mutants::Mutant;
 use stator_partition::{Refusal, Reply};
 use std::sync::Arc;
 
 /// Of a batch, in the order of its commands.
 pub(crate) type Outcomes = Vec<Result<Reply, Refusal>>;
+
+/// The global or vector index of that name.
+fn global_index<'a>(table: &'a TableDescription, name: Option<&str>) -> Option<&'a GlobalIndex> {
+    table.global_indexes.iter().find(|index| Some(index.name.as_str()) == name)
+}
 
 impl OperationHandler<'_> {
     /// Carries out an operation on one item. Returns its table, too, which may be another one than at first.
@@ -84,14 +90,16 @@ impl OperationHandler<'_> {
         searching.render(&mut self.out)
     }
 
-    /// The table that now has the name of a deleted one, if there is one: this node's copy of the catalog may be old.
+    /// The table that now has the name of a deleted one, if there is one, or the same table with an index that was made again: this
+    /// node's copy of the catalog may be old.
     pub(crate) async fn find_recreated_table(
         &mut self,
         gone: &TableDescription,
         action: TableAction<'_>,
     ) -> Result<Option<Arc<TableDescription>>, ApiError> {
-        self.newest_catalog().await;
-        Ok(Some(self.authorized_table(action).await?).filter(|table| table.id != gone.id))
+        self.refresh_catalog().await?;
+        let ids = |table: &TableDescription| (table.id, global_index(table, action.index).map(|index| index.id));
+        Ok(Some(self.authorized_table(action).await?).filter(|table| ids(table) != ids(gone)))
     }
 
     /// Carries out a BatchGetItem: the tables, and the outcomes of its commands.
@@ -122,8 +130,17 @@ impl OperationHandler<'_> {
         &mut self,
         action: TableAction<'_>,
     ) -> Result<Arc<TableDescription>, ApiError> {
-        let table = self.look_up_table(action.table).await?;
+        let mut table = self.look_up_table(action.table).await?;
         self.authorize(action)?;
+        // The index may have become active since this node's copy of the catalog.
+        if action.index.is_some_and(|name| table.local_index(name).is_none())
+            && !global_index(&table, action.index).is_some_and(GlobalIndex::is_queryable)
+            && !stator_mutants::is(Mutant::RefuseByOldCopy)
+        {
+            self.refresh_catalog().await?;
+            table = self.look_up_table(action.table).await?;
+            self.authorize(action)?;
+        }
         Ok(table)
     }
 

@@ -103,7 +103,7 @@ impl OperationHandler<'_> {
         gone: &TablesByName,
         actions: impl Iterator<Item = TableAction<'n>>,
     ) -> Result<Option<TablesByName>, ApiError> {
-        self.newest_catalog().await;
+        self.refresh_catalog().await?;
         let tables = self.authorized_tables(actions).await?;
         let is_same = tables.iter().all(|(name, table)| gone.get(name).is_some_and(|gone| gone.id == table.id));
         Ok((!is_same).then_some(tables))

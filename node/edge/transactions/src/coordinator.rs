@@ -422,7 +422,7 @@ fn rank(refusal: &Refusal) -> u8 {
         Refusal::TokenMismatch => 4,
         Refusal::TransactionInProgress => 3,
         Refusal::NoSuchTable => 2,
-        Refusal::Invalid(_) => 1,
+        Refusal::Invalid(_) | Refusal::DiskFull(_) => 1,
         _ => 0,
     }
 }

@@ -7,7 +7,7 @@ use stator_accelerator::Figures;
 use stator_catalog::{
     Accelerated, Authorities, Catalog, PartitionDescription, Role, TableDescription, decommission::is_leaving,
 };
-use stator_cluster::{Impairments, ReplicaReport, Report};
+use stator_cluster::{Impairments, NoMajority, ReplicaReport, Report};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_proto::admin::{
     AnsweredFromMemory, Node, Partition, Replica, StatusReply, StatusRequest, Storage, Table, replica,
@@ -63,6 +63,12 @@ impl Administration {
             tables: catalog.tables().map(|description| seen.table(&catalog, description, &partitions)).collect(),
             warnings: self.warnings(&catalog),
             failing_functions: health::failing_functions(&catalog),
+            without_majority: NoMajority::seen_by(&self.node)
+                .unwrap_or_default()
+                .groups
+                .iter()
+                .map(|id| id.0)
+                .collect(),
             storage: Some(self.storage(own)),
             from_memory: Some(from_memory(self.accelerator.figures())),
             partitions: if request.without_partitions { Vec::new() } else { partitions },

@@ -4,7 +4,12 @@ use super::{
     Played,
     stage::{ELECTED_WITHIN, HOLDERS, Stage, key, never_quiescent, play},
 };
-use crate::{client::NODE_WAIT, clock::right_wall_ms, disk::HANGS, faults::{MONTH_MS, heal}};
+use crate::{
+    client::NODE_WAIT,
+    clock::right_wall_ms,
+    disk::HANGS,
+    faults::{MONTH_MS, heal},
+};
 use serde_json::json;
 use stator_api::Operation;
 use stator_cluster::Consistency;
@@ -62,12 +67,19 @@ pub(super) fn full_disks(seed: u64) -> Played {
                 stage.cluster.disk(node, |disk| disk.rows.set_nearly_full(node.0 <= full_count));
             }
             sleep(Duration::from_secs(2)).await;
+            if full_count == 1 {
+                let removed = stage.cluster.remove(NodeId(2)).await;
+                let is_refused = removed.as_ref().is_err_and(|said| said.contains("disk of node 1"));
+                played
+                    .note((!is_refused).then(|| format!("one of two nodes with room was to be removed: {removed:?}")));
+            }
             for node in HOLDERS {
                 let delete = json!({"TableName": Stage::TABLE, "Key": key(PK)});
                 let deletes = json!({"TransactItems": [{"Delete": delete}], "ClientRequestToken": format!("{node}-{full_count}")});
                 for (operation, body, adds) in [
                     (Operation::PutItem, json!({"TableName": Stage::TABLE, "Item": key(PK)}), true),
                     (Operation::TransactWriteItems, Stage::put_and_delete(PK, &stage.pk(0, false)), true),
+                    (Operation::TransactWriteItems, Stage::put_all(&[PK, &stage.pk(0, false)], 1), true),
                     (Operation::DeleteItem, delete, false),
                     (Operation::TransactWriteItems, deletes, false),
                 ] {

@@ -2,14 +2,21 @@
 
 use super::{
     Played,
-    stage::{AMPLE, ELECTED_WITHIN, HOLDERS, Stage, play},
+    stage::{AMPLE, ELECTED_WITHIN, HOLDERS, Stage, never_quiescent, play},
 };
-use crate::client::{NODE_WAIT, create_table};
-use stator_catalog::{Catalog, Recovery, recovery::recoveries};
+use crate::{
+    client::{NODE_WAIT, create_table},
+    cluster::Cluster,
+    network::{Weather, Wires},
+    run::runtime,
+    world::World,
+};
+use stator_catalog::{Catalog, Change, MembershipProposal, PartitionDescription, Recovery, Role, recovery::recoveries};
 use stator_cluster::recovery::{Plan, RecoveryError};
-use stator_item::NodeId;
+use stator_item::{NodeId, PartitionId};
 use stator_jobs::AllSettings;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::time::sleep;
 
 const PK: &str = "key 0";
 
@@ -31,7 +38,7 @@ pub(super) fn hasty_operator(seed: u64) -> Played {
         while stage.cluster.nodes().len() > 3 && stage.now() < by {
             let answer = stage.put(staying, PK, NODE_WAIT).await;
             assert!(matches!(answer, Some((200, _))), "a write failed while nodes left: {answer:?}");
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            sleep(Duration::from_millis(50)).await;
         }
         stage.catalog_becomes("groups of three", has_three_everywhere).await;
 
@@ -43,6 +50,82 @@ pub(super) fn hasty_operator(seed: u64) -> Played {
         played.note(stage.unserved(NodeId(4), PK, ELECTED_WITHIN).await);
         played
     })
+}
+
+pub(super) fn death_while_leaving(seed: u64) -> Played {
+    play(seed, AllSettings::default(), async |stage| {
+        let mut played = Played::default();
+        stage.settled(PK).await;
+        let [stays, leaves, dies] = [0, 1, 2].map(|at| HOLDERS[(seed as usize + at) % 3]);
+        assert_eq!(stage.cluster.remove(leaves).await, Ok(()));
+        // If a change has begun, it needs the dead node, whatever is done.
+        if stage.cluster.newest_catalog().is_some_and(|catalog| catalog.plans().len() > 0) {
+            return played;
+        }
+        stage.cluster.kill(dies);
+        sleep(2 * ELECTED_WITHIN).await;
+        played.note(stage.unserved(stays, PK, ELECTED_WITHIN).await);
+        played.note(create_table(&stage.cluster, stays, "another").await.err());
+        played.note(stage.cluster.remove(dies).await.err());
+        played
+    })
+}
+
+pub(super) fn successor_dropped(seed: u64) -> Played {
+    play(seed, never_quiescent(), async |stage| {
+        let mut played = Played::default();
+        let leader = stage.settled(PK).await.leader;
+        let node = stage.cluster.node(leader).expect("it leads");
+        let group = node.places().replica(stage.partition_of(PK)).expect("it leads").group().clone();
+        let successor =
+            group.members().voters.into_keys().find(|voter| *voter != group.replica()).expect("there are three");
+        // A transfer waits for the end of what is lent.
+        group.lend_lease(Duration::from_millis(100));
+        let alone = [(group.replica(), leader)];
+        // One of the two has to fail.
+        let _ = tokio::join!(group.transfer(successor, NODE_WAIT), group.change_members(&alone, &[], NODE_WAIT));
+        played.note(stage.unserved(leader, PK, ELECTED_WITHIN).await);
+        played
+    })
+}
+
+pub(super) fn forgotten_cluster(seed: u64) -> Played {
+    let unfold = async |cluster: Arc<Cluster>| {
+        let founder = cluster.add(1.0).await?;
+        let rows = cluster.rows(founder).ok_or("it has a disk")?;
+        rows.flush().map_err(|error| error.to_string())?;
+        // So soon that its rows are not flushed again.
+        for _ in 0..5 {
+            cluster.add(1.0).await?;
+        }
+        let other = cluster.node(NodeId(2)).ok_or("it has started")?;
+        let is_calm = |catalog: &Catalog| catalog.plans().len() == 0 && of_catalog(catalog).members.len() == 5;
+        other.catalog_becomes(is_calm, other.deadline(AMPLE)).await;
+        cluster.disk(founder, |disk| disk.rows.crash(|_| 0));
+        cluster.kill(founder);
+        let catalog = other.catalog();
+        let keep = of_catalog(&catalog).members.iter().filter(|member| member.node != founder).copied().collect();
+        let seatless =
+            cluster.nodes().into_iter().filter(|node| catalog.member_on(PartitionId::CATALOG, *node).is_none());
+        let add = seatless.map(|node| (node, Role::Voter)).collect();
+        let plan = MembershipProposal { partition: PartitionId::CATALOG, epoch: of_catalog(&catalog).epoch, keep, add };
+        other.change(Change::PlanMembers(plan), other.deadline(AMPLE)).await.map_err(|error| error.to_string())?;
+        other.catalog_becomes(is_calm, other.deadline(AMPLE)).await;
+        cluster.start(founder).await
+    };
+    let whole = async {
+        let world = World::new(seed, false);
+        let wires = Wires::new(world.clone(), Weather::default());
+        let cluster = Cluster::with_flushes(world, wires, AllSettings::default(), Duration::from_secs(36_000));
+        let outcome = unfold(cluster.clone()).await;
+        cluster.dissolve();
+        outcome
+    };
+    Played { moments: 1, broken: runtime(seed).block_on(whole).err().into_iter().collect() }
+}
+
+fn of_catalog(catalog: &Catalog) -> &PartitionDescription {
+    catalog.partition(PartitionId::CATALOG).expect("the cluster is made")
 }
 
 /// Destroys machines, and does what `stator recover` does on another one. Then new nodes join until there are three.

@@ -2,12 +2,12 @@
 
 use super::{
     Played,
-    stage::{Answer, HOLDERS, Stage, WRITE_MAX, never_quiescent, play},
+    stage::{AMPLE, Answer, ELECTED_WITHIN, HOLDERS, Stage, WRITE_MAX, never_quiescent, play},
 };
 use crate::{client::NODE_WAIT, network::Moment};
 use serde_json::json;
 use stator_api::Operation;
-use stator_catalog::TableStatus;
+use stator_catalog::{GlobalIndex, TableDescription, TableStatus};
 use stator_environment::Service;
 use stator_item::NodeId;
 use stator_jobs::AllSettings;
@@ -131,6 +131,39 @@ async fn not_found(stage: &Stage, node: NodeId, table: &str) -> Option<String> {
     let body = json!({"TableName": table, "Key": {"pk": {"S": PK}}, "ConsistentRead": true});
     let answer = stage.ask(node, Operation::GetItem, body, 2 * NODE_WAIT).await?;
     says(&answer, "ResourceNotFoundException").then(|| format!("of an active table node {node} says {answer:?}"))
+}
+
+/// An index that is active can be read through every node, also through one that has just been cut off.
+pub(super) fn old_copy_of_index(seed: u64) -> Played {
+    play(seed, never_quiescent(), async |stage| {
+        let (mut played, [asked, _, behind]) = (Played::default(), HOLDERS);
+        let key = json!([{"AttributeName": "n", "KeyType": "HASH"}]);
+        let create =
+            json!({"Create": {"IndexName": "by-n", "KeySchema": key, "Projection": {"ProjectionType": "ALL"}}});
+        let delete = json!({"Delete": {"IndexName": "by-n"}});
+        for updates in [vec![&create], vec![&delete, &create]] {
+            stage.settled(PK).await;
+            stage.isolate(behind);
+            tokio::time::sleep(ELECTED_WITHIN).await;
+            for update in updates {
+                let mut body = json!({"TableName": Stage::TABLE, "GlobalSecondaryIndexUpdates": [update]});
+                if update == &create {
+                    body["AttributeDefinitions"] = json!([{"AttributeName": "n", "AttributeType": "N"}]);
+                }
+                let answer = stage.ask(asked, Operation::UpdateTable, body, AMPLE).await;
+                assert!(matches!(answer, Some((200, _))), "{update}: {answer:?}");
+                let is_done = |table: &Arc<TableDescription>| {
+                    table.status == TableStatus::Active && table.global_indexes.iter().all(GlobalIndex::is_queryable)
+                };
+                stage.catalog_becomes("the index", |catalog| catalog.table(Stage::TABLE).is_some_and(is_done)).await;
+            }
+            stage.cluster.wires.mend_all();
+            let scan = json!({"TableName": Stage::TABLE, "IndexName": "by-n"});
+            let answer = stage.ask(behind, Operation::Scan, scan, AMPLE).await;
+            played.note(matches!(answer, Some((400, _))).then(|| format!("an active index is refused: {answer:?}")));
+        }
+        played
+    })
 }
 
 /// Power is lost everywhere right after nodes have joined, when nothing of them is flushed: all come back.

@@ -81,7 +81,12 @@ fn give_up(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Opt
     let (plan, description) = (catalog.plan(partition)?, catalog.partition(partition)?);
     let is_new = |member: &&Member| !description.members.iter().any(|known| known.replica == member.replica);
     let lives = plan.members.iter().filter(is_new).all(|member| view.alive.contains(&member.node));
-    let age_max = if lives { PLAN_MAX } else { PLAN_WITHOUT_NODE_MAX };
+    let age_max = match lives {
+        false => PLAN_WITHOUT_NODE_MAX,
+        true if has_majority(catalog, &plan.members, &view.alive) => PLAN_MAX,
+        // A member that was to stay has died. The plan would only keep operators from removing that one.
+        true => Duration::ZERO,
+    };
     view.plan_ages.get(&partition).is_some_and(|age| *age >= age_max).then_some(Move::GiveUp { partition })
 }
 

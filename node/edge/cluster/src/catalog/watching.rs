@@ -8,9 +8,10 @@ use super::{
 };
 use crate::{door::Deadline, error::ClusterError, removed::LastRemoval};
 use stator_catalog::{Catalog, Change, FIRST_NODE, FIRST_REPLICA, Role};
-use stator_consensus::{ConsensusError, Groups};
+use stator_consensus::{ConsensusError, Group, Groups};
 use stator_environment::{RaftLog, ReplicaLogState, Rows, Service};
 use stator_item::{NodeId, PartitionId, ReplicaId};
+use stator_mutants::Mutant;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
@@ -103,9 +104,20 @@ impl Watching {
                 Some(Err(_)) => return,
                 // A replica that was removed from the group does not get the entry that removed it.
                 None if self.client.copy.revision() < heard => _ = self.ask(&mut turn).await,
+                // An old copy may know none of the nodes that have a newer one, so no heartbeat tells of that. Each is asked in turn.
+                None if self.has_no_leader() => {
+                    self.ask(&mut turn).await;
+                    turn += 1;
+                }
                 None => {}
             }
         }
+    }
+
+    fn has_no_leader(&self) -> bool {
+        let lacks = |group: Group| !group.knows_leader() || group.leadership().borrow().leader.is_none();
+        self.client.replica().is_some_and(|replica| lacks(replica.group))
+            && !stator_mutants::is(Mutant::WaitForOwnCatalog)
     }
 
     /// Opens or closes this node's replica, as the catalog says.

@@ -2,7 +2,7 @@
 
 use crate::{admin::SILENCE_MAX, show};
 use stator_cluster::NoMajority;
-use stator_item::NodeId;
+use stator_item::{NodeId, PartitionId};
 use stator_proto::admin::{FailingFunction, Node, Replica, StatusReply, failing_function::Reason, replica::Role};
 use std::{collections::BTreeSet, fmt};
 
@@ -75,7 +75,9 @@ impl Verdict {
         warnings.extend(status.warnings.iter().cloned());
         let (health, summary) = match warnings.as_slice() {
             _ if !has_majority => (Health::Unavailable, groups.missing.to_string()),
-            [] if status.nodes.len() == 1 => (Health::Well, "the one node serves all tables".to_owned()),
+            [] if status.nodes.len() == 1 => {
+                (Health::Well, "the one node serves all tables, from the only copy".to_owned())
+            }
             [] => (Health::Well, format!("all {} nodes are up, and all tables are served", status.nodes.len())),
             [worst, others @ ..] => {
                 let more = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
@@ -119,18 +121,18 @@ impl Groups {
         let changing = status.tables.iter().filter(|table| matches!(&*table.status, "CREATING" | "DELETING"));
         let changing: BTreeSet<u64> = changing.map(|table| table.id).collect();
         let served = status.partitions.iter().filter(|one| !one.table.is_empty() && !changing.contains(&one.table_id));
-        let tables = served.map(|one| (format!("table {}", one.table), one.leader, &one.replicas));
+        let tables = served.map(|one| (one.id, format!("table {}", one.table), one.leader, &one.replicas));
         let storing_nodes = status.nodes.iter().filter(|node| !node.accelerator).count();
         let mut groups = Groups { storing_nodes, ..Groups::default() };
-        let catalog = ("the catalog".to_owned(), status.catalog_leader, &status.catalog_replicas);
-        for (name, leader, replicas) in tables.chain([catalog]) {
+        let catalog =
+            (PartitionId::CATALOG.0, "the catalog".to_owned(), status.catalog_leader, &status.catalog_replicas);
+        for (id, name, leader, replicas) in tables.chain([catalog]) {
             let voters = || replicas.iter().filter(|replica| replica.role() != Role::Learner);
             let is_voting = |replica: &&Replica| alive.contains(&replica.node);
             let members = voters().filter(|replica| status.nodes.iter().any(|node| node.id == replica.node));
-            if 2 * voters().filter(is_voting).count() <= voters().count() {
+            if 2 * voters().filter(is_voting).count() <= voters().count() || status.without_majority.contains(&id) {
                 let silent = voters().filter(|replica| !alive.contains(&replica.node));
                 groups.missing.silent.extend(silent.map(|replica| NodeId(replica.node)));
-                groups.missing.groups += 1;
                 groups.without_majority.insert(name);
             } else if leader == 0 {
                 groups.without_leader.insert(name);
@@ -230,7 +232,7 @@ mod tests {
             catalog_leader: 1,
             catalog_replicas: (1..=3).map(voter).collect(),
             tables: vec![Table { name: "orders".into(), status: "ACTIVE".into(), ..Table::default() }],
-            partitions: vec![Partition { table: "orders".into(), leader: 3, replicas, ..Partition::default() }],
+            partitions: vec![Partition { id: 1, table: "orders".into(), leader: 3, replicas, ..Partition::default() }],
             ..StatusReply::default()
         };
         happen(&mut status);
@@ -256,6 +258,11 @@ mod tests {
         let together = verdict(|status| kill(status, &[2, 4, 5]));
         says(&together, "UNAVAILABLE: no majority: nodes 4 and 5 do not answer\n", "fail for table orders: ");
         assert!(!together.contains("nodes remove"));
+        let changing = verdict(|status| {
+            kill(status, &[5]);
+            status.without_majority.push(1);
+        });
+        says(&changing, "UNAVAILABLE: no majority: node 5 does not answer\n", "fail for table orders: ");
         assert!(!verdict(|status| status.nodes[1].alive = false).contains("nodes remove"), "it may be starting");
     }
 
