@@ -83,6 +83,8 @@ pub struct Cluster {
     flush_most: Duration,
     /// Whether any node may have been taken out.
     removes: AtomicBool,
+    /// Whether the catalog may have admitted a node that has no machine.
+    is_admitting: AtomicBool,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
 }
 
@@ -117,8 +119,8 @@ impl Cluster {
         settings: AllSettings,
         flush_most: Duration,
     ) -> Arc<Cluster> {
-        let (removes, machines) = (AtomicBool::new(false), Mutex::default());
-        Arc::new(Cluster { world, wires, place, settings, flush_most, removes, machines })
+        let (removes, is_admitting, machines) = Default::default();
+        Arc::new(Cluster { world, wires, place, settings, flush_most, removes, is_admitting, machines })
     }
 
     /// Adds a machine and starts a node on it: the first makes the cluster, the others join through it. `rate` is its clock's speed.
@@ -143,10 +145,17 @@ impl Cluster {
 
     async fn admit(&self, through: NodeId, directory: u128) -> Result<NodeId, String> {
         let node = self.node(through).ok_or("the node to join through is down")?;
+        // A joining that is broken off leaves a node that is dead for good. Two of them could be the majority of a new partition.
+        if self.is_admitting.swap(true, Ordering::Relaxed) {
+            return Err("the joining of another node was broken off".to_owned());
+        }
         let start = node_start(directory, 0);
         let change = Change::AddNode { node: start, token: None };
         match node.change(change, node.deadline(Duration::from_secs(30))).await.map_err(|error| error.to_string())? {
-            Outcome::Node(id) => Ok(id),
+            Outcome::Node(id) => {
+                self.is_admitting.store(false, Ordering::Relaxed);
+                Ok(id)
+            }
             other => Err(format!("the catalog answered a node with {other:?}")),
         }
     }

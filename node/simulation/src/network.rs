@@ -12,6 +12,9 @@ use std::{
 };
 use tokio::sync::oneshot;
 
+/// The real transport gives a connection up when its pings are not answered for so long, with all calls on it.
+const SILENCE_MAX: Duration = Duration::from_millis(2_500);
+
 /// How the network treats messages.
 #[derive(Clone, Debug)]
 pub struct Weather {
@@ -163,6 +166,12 @@ impl Wires {
     }
 }
 
+/// What the caller gets whose message, or its answer, was lost.
+async fn lost(to: NodeId) -> Result<Bytes, NetworkError> {
+    tokio::time::sleep(SILENCE_MAX).await;
+    Err(NetworkError::Unreachable(to, "the connection has gone silent".to_owned()))
+}
+
 struct Plug {
     wires: Arc<Wires>,
     node: NodeId,
@@ -180,7 +189,7 @@ impl Network for Plug {
         Box::pin(async move {
             let attempt = async {
                 if from != to && !wires.carry(from, to).await {
-                    return std::future::pending().await;
+                    return lost(to).await;
                 }
                 wires.tell(from, to, service, Moment::Arrived);
                 let weather = wires.weather.lock().clone();
@@ -198,7 +207,7 @@ impl Network for Plug {
                 };
                 wires.tell(from, to, service, Moment::Answered);
                 if from != to && !wires.carry(to, from).await {
-                    return std::future::pending().await;
+                    return lost(to).await;
                 }
                 answer.map_err(|reason| NetworkError::Refused(to, reason))
             };
