@@ -142,6 +142,8 @@ fn schedule_for(mutant: Mutant) -> Option<Schedule> {
         Mutant::ChangeToDeadVoters => schedules::DEATH_WHILE_LEAVING,
         Mutant::WaitForOwnCatalog => schedules::FORGOTTEN_CLUSTER,
         Mutant::RefuseByOldCopy => schedules::OLD_COPY_OF_INDEX,
+        Mutant::SuccessorAsleep => schedules::SLEEPING_SUCCESSOR,
+        Mutant::FollowOldPlan => schedules::LATE_PLAN,
         Mutant::BirthByClock => schedules::CLOCKS_SET_BACK,
         Mutant::SweepOldestOnly => schedules::SICK_HOME,
         Mutant::SkipTermGuard => schedules::OTHER_TERM,

@@ -107,6 +107,8 @@ schedules! {
     REGION_LOST = "region-lost", crate::regions::troubles::lost;
     /// A leader ends in order while all others have just started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
+    /// The leader of a group that sleeps hands over, and nobody hears its successor ask for votes.
+    SLEEPING_SUCCESSOR = "sleeping-successor", regressions::sleeping_successor;
     /// The leader of a group that sleeps dies, and is taken out of the cluster before anybody counts it as dead.
     SLEEPING_LEADER_REMOVED = "sleeping-leader-removed", regressions::sleeping_leader_removed;
     /// A node's disk fails while it opens replicas.
@@ -117,6 +119,8 @@ schedules! {
     DEATH_WHILE_LEAVING = "death-while-leaving", operators::death_while_leaving;
     /// A leader is about to hand over to a voter, and is told to drop all others.
     SUCCESSOR_DROPPED = "successor-dropped", operators::successor_dropped;
+    /// The request to carry out a plan comes once more, when the next plan has been carried out.
+    LATE_PLAN = "late-plan", operators::late_plan;
     /// The founder loses its replica of the catalog while it is cut off, and starts with a copy in which it is alone.
     FORGOTTEN_CLUSTER = "forgotten-cluster", operators::forgotten_cluster;
     /// Two of three nodes are lost for good, and the cluster is recovered from the third.

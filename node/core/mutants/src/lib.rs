@@ -187,6 +187,10 @@ mutants! {
     TrustOwnClock = "trust-own-clock",
     /// A leader drops a voter while it is about to transfer its leadership to that one.
     TransferBesideChange = "transfer-beside-change",
+    /// A quiescent replica stays so when leadership is transferred to it.
+    SuccessorAsleep = "successor-asleep",
+    /// A leader changes its group's members as it is asked to, whatever the catalog says by now.
+    FollowOldPlan = "follow-old-plan",
     /// A group changes to voters of which most have just died.
     ChangeToDeadVoters = "change-to-dead-voters",
     /// A node waits for its own replica of the catalog, though that finds no leader.

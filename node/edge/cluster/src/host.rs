@@ -7,7 +7,7 @@ use crate::{
 use parking_lot::RwLock;
 use stator_catalog::{Catalog, Change, Member, PartitionDescription, Role};
 use stator_consensus::{ConsensusError, Group};
-use stator_environment::{DiskError, RaftLog, ReplicaLogState};
+use stator_environment::{DiskError, InFlight, RaftLog, ReplicaLogState};
 use stator_item::{NodeId, PartitionId, ReplicaId, TableId};
 use stator_partition::{Command, Refusal, Reply, insights::Contributor};
 use stator_replica::{Parts, Replica, Request, StoredState, remove, stored_state};
@@ -38,6 +38,8 @@ pub(crate) struct Host {
     pub replicas: RwLock<BTreeMap<PartitionId, Arc<Replica>>>,
     pub contributors: Contributors,
     pub requests: Requests,
+    /// The groups whose members are being changed here.
+    pub changing: Arc<InFlight<PartitionId>>,
     /// The revision of the catalog that the replicas here agree with.
     pub followed: AtomicU64,
     /// Rises when replicas were opened or dropped.
@@ -65,6 +67,7 @@ impl Host {
             replicas: RwLock::default(),
             contributors: Contributors::default(),
             requests: Requests::default(),
+            changing: InFlight::new(usize::MAX),
             followed: AtomicU64::new(0),
             hosting: watch::Sender::new(0),
         }))

@@ -2,24 +2,53 @@
 
 use crate::{
     catalog::{Answer, wake},
-    host::{learners, voters},
+    door::Deadline,
+    host::{Host, learners, voters},
 };
-use stator_catalog::Member;
+use stator_catalog::{Member, placement::configurations};
 use stator_consensus::{ConsensusError, Group};
 use stator_item::NodeId;
-use std::{collections::BTreeSet, time::Duration};
+use stator_mutants::Mutant;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How long the transfer of one leadership may take that a node wants to be rid of.
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
+/// How long the catalog's leader may take to confirm a plan.
+const CONFIRM_MAX: Duration = Duration::from_secs(5);
 
-/// Changes the members of a group. Safe to repeat.
-pub(crate) async fn change_members(group: &Group, members: &[Member], within: Duration) -> Answer {
+/// Changes the members of a group. Safe to repeat, also late: a former leader of the catalog may ask for a plan that others have long
+/// followed. So the newest catalog must name these members. Later plans cannot overtake that look, as a leader makes one change at a time,
+/// and none beyond its term.
+pub(crate) async fn change_members(host: &Host, group: &Group, members: &[Member]) -> Answer {
+    let within = host.settings.move_max;
+    let mut leadership = group.leadership();
+    let begun = *leadership.borrow_and_update();
     if let Err(answer) = wake(group, within).await {
         return answer;
     }
-    let voters: Vec<_> = voters(members).collect();
-    let learners: Vec<_> = learners(members).collect();
-    answer(group.change_members(&voters, &learners, within).await)
+    if !begun.leads {
+        return Answer::NotLeader { leader: begun.leader.map(|(_, node)| node) };
+    }
+    let Some(_turn) = host.changing.begin(group.partition()) else { return answer(Err(ConsensusError::Busy)) };
+    let change = async {
+        if !is_planned(host, group, members).await && !stator_mutants::is(Mutant::FollowOldPlan) {
+            return Answer::Failed("the catalog does not confirm these members".to_owned());
+        }
+        let (voters, learners): (Vec<_>, Vec<_>) = (voters(members).collect(), learners(members).collect());
+        answer(group.change_members(&voters, &learners, within).await)
+    };
+    tokio::select! {
+        biased;
+        _ = leadership.wait_for(|now| now.term != begun.term) => Answer::NotLeader { leader: None },
+        answer = change => answer,
+    }
+}
+
+async fn is_planned(host: &Host, group: &Group, members: &[Member]) -> bool {
+    let is_newest = host.client.refresh(Deadline(host.parts.environment.clock.elapsed() + CONFIRM_MAX)).await.is_ok();
+    let catalog = host.client.copy.catalog();
+    let has_them = |partition: &Arc<_>| configurations(&catalog, partition).any(|known| known == members);
+    is_newest && catalog.partition(group.partition()).is_some_and(has_them)
 }
 
 /// Transfers leadership to the member on that node, to spread leaders.

@@ -81,7 +81,7 @@ impl Node {
         let within = self.host.settings.move_max;
         let answer = if partition == PartitionId::CATALOG {
             match self.client.replica() {
-                Some(replica) => change_members(&replica.group, members, within).await,
+                Some(replica) => change_members(&self.host, &replica.group, members).await,
                 None => Answer::NotLeader { leader: None },
             }
         } else {

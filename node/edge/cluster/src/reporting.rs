@@ -61,7 +61,7 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
         }
         Message::Consumed => Answer::Consumed(host.parts.meters.consumed()),
         Message::ChangeMembers { partition, members } => match group(client, host, partition) {
-            Some(group) => change_members(&group, &members, host.settings.move_max).await,
+            Some(group) => change_members(host, &group, &members).await,
             None => Answer::NotLeader { leader: None },
         },
         Message::HandOver { partition, to } => match group(client, host, partition) {

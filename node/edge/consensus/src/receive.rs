@@ -16,6 +16,7 @@ use futures::future::join_all;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
 use stator_environment::{BoxFuture, Handler};
 use stator_item::{NodeId, ReplicaId};
+use stator_mutants::Mutant;
 use std::{
     sync::{Arc, Weak},
     time::Duration,
@@ -141,6 +142,7 @@ async fn answer_running(
         }
         RequestBody::MayCampaign { last } => {
             refuse_early_votes(replica)?;
+            wake_successor(replica, running);
             // openraft refuses a transfer until its core has written the last entry itself. Entries from before its start do not count.
             let written = running.raft.watch_log_progress().get().and_then(|point| point.last_log_id);
             let is_ready = written.as_ref().map(position) >= last;
@@ -148,6 +150,9 @@ async fn answer_running(
         }
         RequestBody::Transfer { target, last } => {
             refuse_early_votes(replica)?;
+            if target == replica.id.0 {
+                wake_successor(replica, running);
+            }
             let request = TransferLeaderRequest::new(vote, target, last.map(log_id));
             match running.raft.handle_transfer_leader(request).await {
                 Ok(Ok(())) => Ok(Response::Transferring),
@@ -157,6 +162,13 @@ async fn answer_running(
         }
         RequestBody::Quiesce { last } => Ok(quiescence::quiesce(replica, running, request.vote, last)),
         RequestBody::Inquire { last } => Ok(leader_search::answer(replica, running, request.vote, last)),
+    }
+}
+
+/// A leader that transfers sends no heartbeats any more, and never campaigns. So its successor has to tick, in case a message is lost.
+fn wake_successor(replica: &Replica, running: &Running) {
+    if !stator_mutants::is(Mutant::SuccessorAsleep) {
+        quiescence::wake(replica, running);
     }
 }
 

@@ -15,6 +15,12 @@ impl<K: Ord + Clone + Send + 'static> InFlight<K> {
         Arc::new(InFlight { most, keys: Mutex::default() })
     }
 
+    /// Counts a piece of work as in flight until what this returns is dropped; `None`: it is already, or there are too many.
+    pub fn begin(self: &Arc<Self>, key: K) -> Option<impl Drop + Send + use<K>> {
+        let mut keys = self.keys.lock();
+        (keys.len() < self.most && keys.insert(key.clone())).then(|| Landing { in_flight: self.clone(), key })
+    }
+
     /// Starts a task for a piece of work; `false`: one is in flight, or there are too many.
     pub fn spawn(
         self: &Arc<Self>,
@@ -23,13 +29,7 @@ impl<K: Ord + Clone + Send + 'static> InFlight<K> {
         key: K,
         work: impl Future<Output = ()> + Send + 'static,
     ) -> bool {
-        {
-            let mut keys = self.keys.lock();
-            if keys.len() >= self.most || !keys.insert(key.clone()) {
-                return false;
-            }
-        }
-        let landing = Landing { in_flight: self.clone(), key };
+        let Some(landing) = self.begin(key) else { return false };
         let _task = tasks.spawn(
             name,
             Box::pin(async move {

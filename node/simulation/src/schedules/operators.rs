@@ -89,6 +89,23 @@ pub(super) fn successor_dropped(seed: u64) -> Played {
     })
 }
 
+pub(super) fn late_plan(seed: u64) -> Played {
+    play(seed, never_quiescent(), async |stage| {
+        let mut played = Played::default();
+        let (node, partition) = (stage.cluster.node(HOLDERS[0]).expect("it runs"), stage.partition_of(PK));
+        let members = || node.catalog().partition(partition).expect("the table has it").members.clone();
+        assert_eq!(stage.cluster.remove(HOLDERS[2]).await, Ok(()));
+        stage.catalog_becomes("two nodes", |catalog| catalog.joined_nodes().count() == 2).await;
+        let former = members();
+        stage.cluster.add(1.0).await.expect("a new node");
+        stage.catalog_becomes("groups of three", has_three_everywhere).await;
+        stage.settled(PK).await;
+        let answer = node.change_members(partition, &former).await;
+        played.note(answer.is_ok().then(|| format!("the group has {former:?}, and the catalog says {:?}", members())));
+        played
+    })
+}
+
 pub(super) fn forgotten_cluster(seed: u64) -> Played {
     let unfold = async |cluster: Arc<Cluster>| {
         let founder = cluster.add(1.0).await?;

@@ -197,6 +197,35 @@ async fn unserved(stage: &mut Stage, is_expected: bool) -> Option<String> {
     is_expected.then(|| format!("nothing is served {SERVED_WITHIN:?} after all nodes came back"))
 }
 
+/// A transfer that fails halfway ends in an election, also if the followers were asleep when it began.
+pub(super) fn sleeping_successor(seed: u64) -> Played {
+    let mut settings = AllSettings::default();
+    settings.consensus.quiesce_after_ms = Some(2_000);
+    play(seed, settings, async |stage| {
+        let mut played = Played::default();
+        let (leader, partition) = (stage.settled(PK).await.leader, stage.partition_of(PK));
+        while !stage.is_quiescent(leader, partition).await {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        // Just asleep, followers take heartbeats for late ones.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        let node = stage.cluster.node(leader).expect("it leads");
+        let group = node.places().replica(partition).expect("it leads").group().clone();
+        let successor = group.members().voters.into_iter().find(|(_, node)| *node != leader).expect("there are three");
+        // The transfer waits for the end of what is lent: by then its successor has agreed to it.
+        group.lend_lease(Duration::from_millis(50));
+        let mute = async {
+            tokio::time::sleep(Duration::from_millis(30)).await;
+            stage.others(successor.1).into_iter().for_each(|other| stage.cluster.wires.cut(successor.1, other));
+        };
+        let (transferred, ()) = tokio::join!(group.transfer(successor.0, WRITE_MAX), mute);
+        assert!(transferred.is_err(), "its successor was not heard");
+        stage.cluster.wires.mend_all();
+        played.note(stage.unserved(leader, PK, ELECTED_WITHIN).await);
+        played
+    })
+}
+
 /// A leader hands over to a replica that has just started, and so may not vote yet, while its group is about to sleep.
 pub(super) fn successor_just_started(seed: u64) -> Played {
     let mut settings = AllSettings::default();
