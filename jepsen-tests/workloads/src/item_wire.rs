@@ -11,7 +11,7 @@ const THERE: &str = "attribute_exists(pk)";
 
 /// `X-Amz-Target` and body of a batch or a statement; `None`: it is another operation, or one that PartiQL cannot say.
 ///
-/// A statement is a Get, a write that [`sayable`] has made, or a transaction of such writes.
+/// A statement is a Get, a write that `sayable` has made, or a transaction of such writes.
 pub fn request(operation: &Operation) -> Option<(&'static str, Json)> {
     Some(match operation {
         Operation::BatchWrite { table, puts, deletes } => {

@@ -74,15 +74,14 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         Mutant::ReadOnFollower | Mutant::StrongAsEventual | Mutant::ReplyBeforeApplied | Mutant::LeaveIndexEntry => {
             INDEXED
         }
-        Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 101),
+        Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 112),
         Mutant::ForgetIds | Mutant::NewIdForEachAttempt | Mutant::AppliedApart => COUNTED,
         Mutant::SkipRowBetweenPages => swarm(&["set"], 12, 1),
         Mutant::PurgeTooEarly => swarm(&[], 12, 34),
         Mutant::SnapshotWithoutTail => swarm(&[], 12, 53),
-        Mutant::MoveCursorEarly
-        | Mutant::TrimUnread
-        | Mutant::TakeDeliveryAcrossGap
-        | Mutant::SkipRangeInBackfill => DELIVERED,
+        Mutant::MoveCursorEarly | Mutant::TrimUnread | Mutant::TakeDeliveryAcrossGap | Mutant::SkipRangeInBackfill => {
+            DELIVERED
+        }
         Mutant::TakeDeliveryTwice => swarm(&["global-index"], 30, 1),
         Mutant::ClaimNoTokens => swarm(&["bank"], 15, 1),
         Mutant::ThrottleTooLate | Mutant::LendAndKeep => THROTTLED,
@@ -91,15 +90,16 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         }
         Mutant::ResumeTriggerLate | Mutant::MoveTriggerEarly => swarm(&["trigger"], 15, 1),
         Mutant::TtlUnconditional => swarm(&["ttl"], 15, 1),
-        Mutant::FinishWithoutExpiry
-        | Mutant::LeaveExpiredEntry
-        | Mutant::FinishFirstEntryOnly => swarm(&["everything"], 15, 1),
-        Mutant::StoreOutdated
-        | Mutant::KeepAfterGap
-        | Mutant::AcknowledgeUnconfirmed
-        | Mutant::FillFromFollower => swarm(&["cached"], 15, 1),
-        Mutant::StoreThroughIntent => accelerated(&["transact-append"], 15, 1),
+        Mutant::FinishWithoutExpiry | Mutant::LeaveExpiredEntry | Mutant::FinishFirstEntryOnly => {
+            swarm(&["everything"], 15, 1)
+        }
+        Mutant::StoreOutdated | Mutant::KeepAfterGap | Mutant::AcknowledgeUnconfirmed | Mutant::FillFromFollower => {
+            swarm(&["cached"], 15, 1)
+        }
+        Mutant::StoreThroughIntent => accelerated(&["transact-append"], 15, 19),
         Mutant::KeepPages => accelerated(&["set"], 15, 1),
+        // A request must be repeated after its answer was lost, which one seed in fifty or so brings about.
+        Mutant::ForgetRequestTokens => swarm(&["bank", "transact-append"], 15, 48),
         Mutant::ReadThroughIntent => swarm(&["bank", "transact-append"], 15, 10),
         Mutant::WriteThroughIntent
         | Mutant::TransactGetThroughIntent
@@ -111,9 +111,7 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         | Mutant::ForgetBeforeFinished
         | Mutant::DropOldIntents
         | Mutant::ReadOldWithoutDecision
-        | Mutant::ReadOnce
-        // A request must be repeated after its answer was lost, which one seed in fifty or so brings about.
-        | Mutant::ForgetRequestTokens => TRANSACTED,
+        | Mutant::ReadOnce => TRANSACTED,
         other => schedule_for(other).map_or(swarm(&[], 12, 1), Hunt::Schedule),
     }
 }

@@ -215,7 +215,14 @@ async fn live(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> 
     // Now, as what a replica remembers only for a while may be forgotten by the end.
     check_divergence(cluster)?;
     read_quietly(cluster, workloads).await;
+    let has_unfinished =
+        !unfinished(cluster).is_empty() || cluster.nodes().iter().any(|id| cluster.node(*id).is_none());
     read_last(cluster, workloads).await?;
+    // A stream has all records of a transaction only when that has ended. A node that still starts does not tell whether it has such a one.
+    if has_unfinished {
+        settle(cluster, workloads).await?;
+        read_last(cluster, workloads).await?;
+    }
     if mix.hands_round {
         if let Err(stuck) = hand_round(cluster, HEALED_WITHIN).await {
             return Err(format!("{stuck}\n{}", standing(cluster).await));
