@@ -180,8 +180,10 @@ fn a_removed_node_stops_and_a_copied_directory_is_refused() {
     let two = join(&data("2"), &address);
     let said = refused(&["dev", "--data", text(&data("1")), "--listen", "127.0.0.1:0"], 1);
     assert!(said.contains("in use"), "{said}");
+    // Without a replica it is removed at once, and may be shut out before it knows why.
+    eventually("a replica on the second node", || status(&data("1"))["nodes"][1]["replicas"].as_u64() > Some(0));
     printed(&["nodes", "remove", "2", "--data", text(&data("1"))]);
-    assert_eq!(two.ended().0, Some(1));
+    assert_eq!(two.ended().0, Some(0));
     let again = ["start", "--log-level", "error", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"];
     let said = refused(&[&again[..], &["--data", text(&data("2"))]].concat(), 1);
     assert!(said.contains("removed"), "{said}");
