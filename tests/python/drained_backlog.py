@@ -2,7 +2,7 @@
 
     STATOR_BINARY=PROGRAM python tests/python/drained_backlog.py
 
-Two regions of one node each. `stator bench` puts items of 1 KB at a steady rate: before the line is cut, while it is, and while the backlog drains.
+Two regions of one node each. `stator bench` puts items at a steady rate: before the line is cut, while it is, and while the backlog drains.
 """
 
 import math
@@ -55,7 +55,8 @@ def one_round(asked):
     with tempfile.TemporaryDirectory() as folder, regions.linked(Path(folder)) as (home, away):
         latencies, seconds = Path(folder) / "latencies", 3 * CALM_SECONDS + asked.cut * 6 // 5
         command = [binary(), "bench", "--endpoints", home.node.endpoint, "--replica", f"{away.name}={away.node.endpoint}"]
-        command += ["--cells", "put", "--items", str(asked.items), "--rate", str(asked.rate), "--keep"]
+        command += ["--cells", "put", "--items", str(asked.items), "--item-bytes", str(asked.item_bytes)]
+        command += ["--rate", str(asked.rate), "--keep"]
         command += ["--duration", f"{seconds}s", "--latencies", str(latencies), "--access-key", home.cluster.access_key]
         with subprocess.Popen(command, env=os.environ | {"AWS_SECRET_ACCESS_KEY": home.cluster.secret_key}) as bench:
             try:
@@ -72,5 +73,11 @@ def one_round(asked):
 
 
 if __name__ == "__main__":
-    asked = read_arguments(__doc__, cut=(180, "seconds"), rate=(300, "puts a second"), items=(100_000, "in the table"))
+    asked = read_arguments(
+        __doc__,
+        cut=(180, "seconds"),
+        rate=(300, "puts a second"),
+        items=(100_000, "in the table"),
+        item_bytes=(1024, "of each; beyond 256 MB of old and new images in the cut, a scan takes the place of the change log"),
+    )
     say_medians(("drain / growth", "p99 while it drains / before the cut"), [one_round(asked) for _ in range(asked.rounds)])
