@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
 import sys
@@ -18,9 +19,12 @@ import pytest
 
 import cluster as clusters
 from cluster import REGION, ROOT_KEY, ROOT_SECRET, wait_until
+from pasting import steps
 
 ROOT = Path(__file__).parents[3]
-BOTO3, ALTERNATOR = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/one-address.md").read_text(), flags=re.DOTALL)
+PAGE = ROOT / "docs/guides/one-address.md"
+# A new block on the page needs a test. That of HAProxy is pasted whole in tests/packages, as it takes root and systemd.
+BOTO3, JAVASCRIPT, RECORDS, HAPROXY, ALTERNATOR = (text.replace("10.0.0.", "127.0.0.") for _, text in steps(PAGE))
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
 ZONES = ["left", "left", "right"]
 TABLE = "orders"
@@ -33,6 +37,25 @@ for number in itertools.count():
     print(number, flush=True)
     time.sleep(0.02)
 """
+WRITING_JAVASCRIPT = """
+(async () => {
+  for (let number = 0; ; number++) {
+    await dynamodb.send(new PutItemCommand({ TableName: "%s", Item: { writer: { S: process.argv[1] }, number: { N: `${number}` } } }));
+    console.log(`${number}`);
+    await new Promise((resolve) => setTimeout(resolve, 20));
+  }
+})();
+""" % TABLE
+
+
+def in_python(program):
+    return [sys.executable, "-c", program + WRITING]
+
+
+def in_javascript(program):
+    imports = 'const { DynamoDBClient, PutItemCommand } = require("@aws-sdk/client-dynamodb");\n'
+    variables = [f"NODE_PATH={os.environ['STATOR_NODE_MODULES']}", "NODE_EXTRA_CA_CERTS=cert.pem", f"AWS_REGION={REGION}"]
+    return ["env", *variables, os.environ["STATOR_NODE"], "-e", imports + program + WRITING_JAVASCRIPT]
 
 
 def get(url, context=None):
@@ -107,15 +130,14 @@ class Machines:
 class Writer:
     """An application that writes one item after the other."""
 
-    def __init__(self, machines, name, program, wrapper=()):
+    def __init__(self, machines, name, command):
         self.machines, self.name = machines, name
         self.output, self.errors = machines.folder / f"{name}.out", machines.folder / f"{name}.err"
         variables = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
         variables |= {"AWS_ACCESS_KEY_ID": ROOT_KEY, "AWS_SECRET_ACCESS_KEY": ROOT_SECRET, "AWS_DEFAULT_REGION": REGION}
         variables |= {"AWS_CONFIG_FILE": os.devnull, "no_proxy": "*"}
         with self.output.open("w") as output, self.errors.open("w") as errors:
-            command = [*wrapper, sys.executable, "-c", program + WRITING, name]
-            self.process = subprocess.Popen(command, cwd=machines.folder, env=variables, stdout=output, stderr=errors)
+            self.process = subprocess.Popen([*command, name], cwd=machines.folder, env=variables, stdout=output, stderr=errors)
 
     def __enter__(self):
         return self
@@ -174,12 +196,16 @@ def machines(started):
 
 @contextlib.contextmanager
 def haproxy(machines):
-    """With the file that we ship. Gives boto3's program for its address."""
+    """With the file that we ship and the page's variables, as it says for a try without root. Gives its address."""
     program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin")
     assert program, "HAProxy is missing: setup/packages installs it"
-    (port,) = clusters.free_ports(1)
-    variables = {f"NODE_{number}": f"{host}:{machines.port}" for number, host in enumerate(HOSTS, 1)} | {"LISTEN": f"127.0.0.1:{port}"}
-    process = subprocess.Popen([program, "-db", "-f", ROOT / "deploy/haproxy/haproxy.cfg"], env=variables)
+    (port,), configuration = clusters.free_ports(1), ROOT / "deploy/haproxy/haproxy.cfg"
+    lines = re.search(r"echo '(.*)'", HAPROXY.replace(":8000", f":{machines.port}"), re.DOTALL)[1].splitlines()
+    variables = dict(line.split("=") for line in lines) | {"LISTEN": f"127.0.0.1:{port}"}
+    del variables["RUN_AS"]
+    # For one that is missing, HAProxy would call an address outside of this machine.
+    assert set(variables) == set(re.findall(r"\$\{(\w+)-", configuration.read_text()))
+    process = subprocess.Popen([program, "-db", "-f", configuration], env=variables)
 
     def serves():
         assert process.poll() is None, "HAProxy has ended"
@@ -187,7 +213,7 @@ def haproxy(machines):
 
     try:
         wait_until(serves, SECONDS_MAX, "an answer through HAProxy")
-        yield BOTO3.replace("db.example:8000", f"127.0.0.1:{port}")
+        yield f"127.0.0.1:{port}"
     finally:
         process.kill()
         process.wait()
@@ -195,7 +221,9 @@ def haproxy(machines):
 
 def resolving(folder):
     """A command in front of another one, for which alone db.example has the nodes' addresses."""
-    (folder / "hosts").write_text("".join(f"{host} db.example\n" for host in HOSTS))
+    records = re.findall(r"^(\S+)\. +\d+ +IN +A +(\S+)$", RECORDS, re.MULTILINE)
+    assert records == [("db.example", host) for host in HOSTS]
+    (folder / "hosts").write_text("".join(f"{host} {name}\n" for name, host in records))
     # Without `multi`, glibc gives only a name's first address in that file.
     script = f'mount --bind "{folder}/hosts" /etc/hosts && exec env RESOLV_MULTI=on "$@"'
     return ["unshare", "--map-root-user", "--mount", "sh", "-c", script, "sh"]
@@ -206,28 +234,43 @@ def test_boto3_takes_the_next_address_of_a_name(machines):
     tried = subprocess.run([*wrapper, "getent", "ahosts", "db.example"], capture_output=True, text=True)
     if not all(host in tried.stdout for host in HOSTS):
         pytest.skip(f"this machine gives no process an /etc/hosts of its own: {tried.stderr}")
-    with Writer(machines, "dns", BOTO3.replace("8000", str(machines.port)), wrapper) as writer:
+    with Writer(machines, "dns", wrapper + in_python(BOTO3.replace("8000", str(machines.port)))) as writer:
         writer.outlives(machines.in_use(writer))
 
 
 def test_haproxy_passes_over_a_dead_node(machines):
-    with haproxy(machines) as program, Writer(machines, "haproxy-dead", program) as writer:
-        writer.outlives(machines.in_use(writer))
+    with haproxy(machines) as address:
+        python, javascript = (program.replace("db.example:8000", address) for program in (BOTO3, JAVASCRIPT))
+        with Writer(machines, "haproxy-python", in_python(python)) as writer:
+            writer.outlives(machines.in_use(writer))
+        machines.make_whole()
+        with Writer(machines, "haproxy-javascript", in_javascript(javascript)) as writer:
+            writer.outlives(machines.in_use(writer))
+
+
+def test_javascript_gives_up_on_a_node_that_never_answers(started):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        program = JAVASCRIPT.replace("db.example:8000", f"127.0.0.1:{silent.getsockname()[1]}")
+        hasty = program.replace("requestTimeout: 10000", "requestTimeout: 100").replace("maxAttempts: 10", "maxAttempts: 2")
+        with Writer(started, "javascript-hung", in_javascript(hasty)) as writer:
+            assert writer.process.wait(SECONDS_MAX) != 0
+            assert "TimeoutError" in writer.errors.read_text() and "attempts: 2" in writer.errors.read_text()
 
 
 def test_haproxy_takes_clients_off_a_node_that_hangs(machines):
-    with haproxy(machines) as program:
+    with haproxy(machines) as address:
+        program = BOTO3.replace("db.example:8000", address)
         # This client would wait longer than the test does: HAProxy has to end its connection.
         patient = program.replace("read_timeout=10", "read_timeout=3600")
         assert patient != program
-        with Writer(machines, "haproxy-hung", patient) as writer:
+        with Writer(machines, "haproxy-hung", in_python(patient)) as writer:
             writer.outlives(machines.in_use(writer), signal.SIGSTOP)
 
 
 def test_alternator_client_finds_all_nodes_and_outlives_the_one_that_it_was_given(machines):
     program = re.sub(r"seed_hosts=\[.*\]", f"seed_hosts={HOSTS[:1]}", ALTERNATOR).replace("8000", str(machines.port))
     before = {host: machines.writes(host) for host in HOSTS}
-    with Writer(machines, "alternator", program) as writer:
+    with Writer(machines, "alternator", in_python(program)) as writer:
         writer.goes_on()
         wait_until(lambda: all(machines.writes(host) > before[host] for host in HOSTS), SECONDS_MAX, "writes at each node")
         writer.outlives(HOSTS[0])
@@ -248,3 +291,13 @@ def test_localnodes_is_an_unknown_path_without_the_flag(three_nodes):
     endpoint = three_nodes.nodes[0].endpoint
     assert get(f"{endpoint}/localnodes") == get(f"{endpoint}/no-such-path")
     assert get(f"{endpoint}/localnodes")[0] == 404
+
+
+@pytest.mark.parametrize("flags", [[], ["--advertise", "db.example:8000"]])
+def test_localnodes_refuses_a_node_that_clients_would_know_by_a_name(tmp_path, flags):
+    name = "db.example" if flags else socket.gethostname()
+    listening = ["--listen", "0.0.0.0:0", "--insecure-http", "--peer-listen", "127.0.0.1:0"]
+    command = [clusters.binary(), "start", "--data", tmp_path, "--memory", "512MiB", "--localnodes", *listening, *flags]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS_MAX)
+    assert done.returncode != 0
+    assert re.search(rf"--localnodes: .* would be {re.escape(name)}:\d+ to them. Give --advertise IP:PORT", done.stderr), done.stderr
