@@ -129,7 +129,7 @@ package: $(if $(BINARY),,release) ## The release as .deb, wheel, npm package and
 image: $(if $(BINARY),,release) ## The container image in dist/, for `docker load`. Needs Debian, but no container engine. BINARY and COMPRESSION as above.
 	python3 packaging/build.py image $(PACK)
 
-test-packages: packages package image ## Installs and runs what those two make, and the pods of deploy/kubernetes. Needs root; takes minutes.
+test-packages: packages package image ## Installs and runs what those two make, as install.md says. Needs root, and micromamba for Kubernetes; takes minutes.
 	venv=$$(setup/python) && $$venv/bin/pytest -q tests/packages && \
 		STATOR_BINARY=$(or $(BINARY),$(CARGO_TARGET_DIR)/release/stator) $$venv/bin/pytest -q tests/python/test_export.py -k parquet
 
