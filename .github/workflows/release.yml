@@ -43,7 +43,7 @@ jobs:
           path: dist/stator*
           if-no-files-found: error
 
-  # No test above has a container engine.
+  # The tests above have only Podman.
   docker:
     needs: build
     strategy:

@@ -3,14 +3,18 @@
 import ctypes
 import json
 import os
+import shutil
 import subprocess
 import tarfile
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 from containers import Network
-from using import packaged
+from machine import Machine, install_debian
+from pods import Kubernetes
+from using import DIST, ROOT, packaged
 
 CLONE_NEWNET = 0x4000_0000
 
@@ -61,6 +65,45 @@ def image(tmp_path_factory):
         for layer in manifest["layers"]:
             subprocess.run(["tar", "-xzp", "--numeric-owner", "-C", root], input=blob(layer), check=True)
         return Image(root, json.loads(blob(manifest["config"]))["config"])
+
+
+@pytest.fixture
+def kubernetes(image, network, tmp_path):
+    return Kubernetes(image, network, tmp_path)
+
+
+@contextmanager
+def in_memory(folder):
+    """On a busy disk, making and deleting a Debian takes minutes."""
+    folder.mkdir(exist_ok=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "debian", folder], check=True)
+    try:
+        yield folder
+    finally:
+        subprocess.run(["umount", folder], check=True)
+
+
+@pytest.fixture(scope="session")
+def debian_12(tmp_path_factory):
+    """The oldest that the page names."""
+    with in_memory(tmp_path_factory.mktemp("debian")) as root:
+        install_debian(root)
+        yield root
+
+
+@pytest.fixture
+def machine(debian_12, network, tmp_path):
+    """Freshly installed and booted, with dist/ and deploy/ in root's home."""
+    with in_memory(tmp_path / "machine") as root:
+        subprocess.run(["cp", "-aT", debian_12, root], check=True)
+        shutil.copytree(DIST, root / "root/dist")
+        shutil.copytree(ROOT / "deploy", root / "root/deploy")
+        machine = Machine(root)
+        try:
+            machine.boot()
+            yield machine
+        finally:
+            machine.pull_the_plug()
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -74,11 +74,14 @@ class Container:
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
         return int(wait_until(children.read_text, what="the container's process"))
 
-    def execute(self, *command):
-        """As `docker exec`."""
+    def entering(self):
+        """In front of a command, it does what `docker exec` does."""
         user, group = self.user.split(":")
         enter = ["nsenter", f"--target={self.first_process()}", "--all", "--root", "--wd", f"--setuid={user}", f"--setgid={group}"]
-        return subprocess.run([*enter, *self.environment, *command], capture_output=True, text=True, timeout=120)
+        return [*enter, *self.environment]
+
+    def execute(self, *command):
+        return subprocess.run([*self.entering(), *command], capture_output=True, text=True, timeout=120)
 
     def stop(self):
         os.kill(self.first_process(), signal.SIGTERM)

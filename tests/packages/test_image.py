@@ -8,7 +8,7 @@ import yaml
 from botocore.exceptions import ClientError
 from cluster import ROOT_SECRET, wait_until
 from containers import ANY_CONTAINER
-from using import FUNCTIONS, ROOT, ROOT_VARIABLES, User, make_certificate
+from using import FUNCTIONS, ROOT, ROOT_VARIABLES, User, from_page, make_certificate
 
 READS_A_TABLE = """
 import boto3
@@ -26,8 +26,7 @@ def handle(event, context):
 
 def variables_of_the_page():
     """A shell runs the page's lines, with a `docker` that only tells its arguments."""
-    blocks = re.findall(r"(?:^    .*\n)+", (ROOT / "docs/guides/install.md").read_text(), re.MULTILINE)
-    (block,) = [block for block in blocks if "docker run -d" in block]
+    block = from_page("docker run -d")
     script = f'docker() {{ echo "$@"; }}\n{block}\necho "key $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY"'
     told = subprocess.run(["sh", "-euc", script], capture_output=True, text=True, check=True).stdout
     return dict(re.findall(r" -e (\w+)=(\S+)", told)), told.splitlines()[-1].split()[1:]
@@ -47,6 +46,23 @@ def test_the_command_of_the_page(image, network, tmp_path):
     # A new container has another name and address.
     node = image.run(network, "second", variables, mounts)
     assert User(node, node.address, key=key).finds_what_was_written()
+
+
+def test_podman_takes_the_commands_of_the_page(machine):
+    machine.run("apt-get install podman-docker")
+    # Limits need rights and controllers that a machine within a machine may lack.
+    (machine.root / "etc/containers/containers.conf").write_text('[containers]\ncgroups = "disabled"\n')
+    block = from_page("docker run -d")
+    key = machine.run(f"{block}\necho $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY").split()[-2:]
+    User(machine, "127.0.0.1", key=key).try_everything()
+    assert machine.run(from_page("docker exec")).startswith("WELL")
+    machine.run("docker stop stator")
+    assert machine.run("docker inspect --format '{{.State.ExitCode}}' stator && docker rm stator").split() == ["0", "stator"]
+
+    # The volume has kept the data and the first key.
+    certificate = make_certificate(machine.root / "root/tls", "IP:127.0.0.1")
+    machine.run(block.replace("docker run", f"docker run {from_page('STATOR_TLS_CERT')}"))
+    assert User(machine, "127.0.0.1", certificate, key).finds_what_was_written()
 
 
 def test_https_and_no_functions_unasked(image, network, tmp_path):

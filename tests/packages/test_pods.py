@@ -1,93 +1,11 @@
-"""The pods of deploy/kubernetes, with this test in the place of Kubernetes: their command, variables, mounts and probes are the file's."""
+"""The pods of deploy/kubernetes through their life."""
 
-import json
-import os
-import re
 import shutil
 
-import pytest
-import yaml
-from cluster import ROOT_KEY, ROOT_SECRET, wait_until
+from cluster import wait_until
 from containers import ANY_CONTAINER
-from using import ROOT, User, answers, make_certificate
-
-(SET,) = [part for part in yaml.safe_load_all((ROOT / "deploy/kubernetes/stator.yaml").read_text()) if part["kind"] == "StatefulSet"]
-POD = SET["spec"]["template"]["spec"]
-(CONTAINER,) = POD["containers"]
-NAMESPACE = "shop"
-
-
-class Kubernetes:
-    def __init__(self, image, network, folder):
-        self.image, self.network, self.folder = image, network, folder
-        self.pods, self.changed = {}, {}
-        self.secret("stator-root", id=ROOT_KEY, secret=ROOT_SECRET)
-
-    def secret(self, name, **values):
-        """Pods that run see it appear."""
-        (self.folder / name).mkdir(exist_ok=True)
-        for key, value in values.items():
-            (self.folder / "new").write_text(value)
-            (self.folder / "new").rename(self.folder / name / key)
-        return self.folder / name
-
-    def variables(self, pod):
-        known = {}
-        for variable in CONTAINER["env"]:
-            match variable:
-                case {"value": value}:
-                    value = re.sub(r"\$\((\w+)\)", lambda found: known[found[1]], value)
-                case {"valueFrom": {"fieldRef": field}}:
-                    value = {"metadata.name": pod, "metadata.namespace": NAMESPACE}[field["fieldPath"]]
-                case {"valueFrom": {"secretKeyRef": secret}}:
-                    value = (self.folder / secret["name"] / secret["key"]).read_text()
-            known[variable["name"]] = value
-        return self.image.variables | known | self.changed
-
-    def start(self, number):
-        name, rights = f"stator-{number}", POD["securityContext"]
-        volume = self.folder / f"data-{name}"
-        volume.mkdir(exist_ok=True)
-        os.chown(volume, 0, rights["fsGroup"])
-        volume.chmod(0o2775)
-        volumes = {each["name"]: self.secret(each["secret"]["secretName"]) for each in POD["volumes"] if "secret" in each}
-        volumes["data"] = volume
-        mounts = {mount["mountPath"]: volumes[mount["name"]] for mount in CONTAINER["volumeMounts"] if mount["name"] != "tmp"}
-        user, domain_name = f"{rights['runAsUser']}:{rights['runAsGroup']}", f"{name}.{SET['spec']['serviceName']}.{NAMESPACE}.svc"
-        self.pods[number] = self.network.run(self.image.root, CONTAINER["command"], name, self.variables(name), mounts, user, domain_name)
-        return self.pods[number]
-
-    def passes(self, number, probe):
-        asked = CONTAINER[probe]["httpGet"]
-        (port,) = [port["containerPort"] for port in CONTAINER["ports"] if port["name"] == asked["port"]]
-        return answers(f"http://{self.pods[number].address}:{port}{asked['path']}")
-
-    def let_join(self, by):
-        wait_until(lambda: self.passes(by, "readinessProbe"), 120, "readiness")
-        self.secret("stator-join", secret=wait_until(lambda: self.pods[by].execute("stator", "join-secret").stdout, what="a secret"))
-
-    def wait_until_well(self):
-        def is_well(pod):
-            assert pod.process.poll() is None, pod.log.read_text()
-            told = pod.execute("stator", "status", "--json")
-            return told.returncode == 0 and sum(node["alive"] for node in json.loads(told.stdout)["nodes"]) == 3
-
-        wait_until(lambda: all(map(is_well, self.pods.values())), 180, "WELL with three nodes")
-        wait_until(lambda: all(self.passes(number, "readinessProbe") for number in self.pods), what="readiness")
-
-    def install(self):
-        for number in (2, 1, 0):
-            self.start(number)
-        self.let_join(by=0)
-        self.wait_until_well()
-
-    def user(self, number, certificate=None):
-        return User(self.pods[number], self.pods[number].address, certificate)
-
-
-@pytest.fixture
-def kubernetes(image, network, tmp_path):
-    return Kubernetes(image, network, tmp_path)
+from pods import CONTAINER
+from using import make_certificate
 
 
 def test_with_https_and_functions(kubernetes):

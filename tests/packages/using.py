@@ -3,7 +3,9 @@
 import io
 import json
 import os
+import re
 import subprocess
+import textwrap
 import zipfile
 from pathlib import Path
 
@@ -13,6 +15,7 @@ from botocore.config import Config
 from cluster import REGION, ROOT_KEY, ROOT_SECRET, wait_until
 
 ROOT = Path(__file__).parents[2]
+DIST = Path(os.environ.get("STATOR_DIST", ROOT / "dist")).resolve()
 ROOT_VARIABLES = {"STATOR_ROOT_ACCESS_KEY": ROOT_KEY, "STATOR_ROOT_SECRET_KEY": ROOT_SECRET}
 FUNCTIONS = {
     "python3.13": ("app.py", "def handle(event, context):\n    return event['n'] + 1\n"),
@@ -21,8 +24,20 @@ FUNCTIONS = {
 
 
 def packaged(pattern):
-    (path,) = Path(os.environ.get("STATOR_DIST", ROOT / "dist")).glob(pattern)
+    (path,) = DIST.glob(pattern)
     return path
+
+
+def from_page(words, page="install.md"):
+    """The one block, or the one piece of code in a sentence, that has these words."""
+    found = re.findall(r"^```\w*\n((?s:.*?))^```|((?:^    .*\n+)+)|`([^`]+)`", (ROOT / "docs/guides" / page).read_text(), re.MULTILINE)
+    (code,) = [code for code in map("".join, found) if words in code]
+    return textwrap.dedent(code).strip()
+
+
+def line_from_page(words):
+    (line,) = [line for line in from_page(words).splitlines() if words in line]
+    return line
 
 
 def make_certificate(folder, *names):
