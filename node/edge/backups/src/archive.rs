@@ -169,17 +169,17 @@ impl Archive {
             self.stored(id, at_ms).await?;
         }
         let chain = known().ok_or_else(|| ArchiveError::Lost(format!("chain {chain} was deleted")))?;
-        // Its files may have the moment, and in another history than this cluster's.
-        if chain.failure.as_deref() == Some(FORKED) {
-            return Err(ArchiveError::Lost(FORKED.to_owned()));
-        }
         if !chain.is_copied() {
             let lost = |reason| ArchiveError::Lost(format!("the table was never copied whole, as {reason}"));
             return Err(chain.failure.as_ref().map_or(ArchiveError::NotYet("the table is being copied"), lost));
         }
         self.check().await?;
-        let read =
-            async { self.store.at(self.store.manifest(&Folder::from(&*chain).manifest(None)).await?, at_ms).await };
+        let folder = Folder::from(&*chain);
+        // Its files may have the moment, and in another history than this cluster's.
+        if chain.failure.is_some() && self.store.forked_ms(&folder).await?.is_some() {
+            return Err(ArchiveError::Lost(FORKED.to_owned()));
+        }
+        let read = async { self.store.at(self.store.manifest(&folder.manifest(None)).await?, at_ms).await };
         self.break_if_damaged(id, read.await).await
     }
 
