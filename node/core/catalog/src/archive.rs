@@ -66,9 +66,14 @@ impl Inventory {
         self.chains.get(&(table, id))
     }
 
+    /// The chains whose files are needed.
+    pub fn kept_chains(&self) -> impl Iterator<Item = &Arc<Chain>> {
+        self.chains.values().filter(|chain| !matches!(chain.state, ChainState::Dropped { .. }))
+    }
+
     /// Whether the archive has, or is getting, files that are needed.
     pub fn has_files(&self) -> bool {
-        self.chains.values().any(|chain| !matches!(chain.state, ChainState::Dropped { .. }))
+        self.kept_chains().next().is_some()
     }
 
     /// Whether changes of the table are still to be stored, so that its partitions must not be closed.

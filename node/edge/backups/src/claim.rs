@@ -6,10 +6,7 @@
 use crate::{Archive, ArchiveError};
 use serde::{Deserialize, Serialize};
 use stator_archive::{FileError, Folder, layout::CLAIM};
-use stator_catalog::{
-    Accelerated,
-    archive::{ArchiveChange, ChainState},
-};
+use stator_catalog::{Accelerated, archive::ArchiveChange};
 use stator_environment::ObjectError;
 
 const CLAIM_BYTES_MAX: u64 = 4_096;
@@ -54,8 +51,7 @@ impl Archive {
     /// Whether this node can read all that the cluster keeps.
     pub fn check_keys(&self) -> Result<(), ArchiveError> {
         let catalog = self.tables.catalog();
-        let mut kept =
-            catalog.archive.chains.values().filter(|chain| !matches!(chain.state, ChainState::Dropped { .. }));
+        let mut kept = catalog.archive.kept_chains();
         kept.try_for_each(|chain| self.store.chain_key(chain.key.as_ref(), &Folder::from(&**chain).data()).map(drop))
     }
 
