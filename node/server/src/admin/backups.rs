@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use stator_backups::ArchiveError;
 use stator_catalog::{
     Catalog, JobId, TableDescription,
-    archive::{ArchiveChange, ArchiveRefusal, BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState},
+    archive::{ArchiveChange, ArchiveRefusal, BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, DAY_MS},
 };
 use stator_partition::archive::{CopyProgress, ShowArchive};
 use stator_proto::backups::{
@@ -23,6 +23,9 @@ use tonic::{Request, Response, Status};
 const WINDOWS_AT_ONCE: usize = 16;
 /// One schedule leaves room for the backups of others.
 const SCHEDULED_MAX: u64 = BACKUPS_MAX as u64 / 5;
+
+/// Of a new schedule that says nothing else.
+const EVERY_AND_KEEP_MS: (u64, u64) = (DAY_MS, 30 * DAY_MS);
 
 /// Why a restore was given up that has not failed.
 const CANCELLED: &str = "an operator has cancelled it";
@@ -81,11 +84,14 @@ impl backups_server::Backups for Backups {
         Ok(Response::new(ListBackupsReply { backups, windows: windows.into_iter().flatten().collect(), schedules }))
     }
 
-    async fn schedule_backups(&self, request: Request<ScheduleBackupsRequest>) -> Answer<Empty> {
+    async fn schedule_backups(&self, request: Request<ScheduleBackupsRequest>) -> Answer<Schedule> {
         let ScheduleBackupsRequest { table, every_ms, keep_ms } = request.into_inner();
         checked(&table)?;
+        let before = self.catalog().await.archive.schedules.get(&table).map(|one| (one.every_ms, one.keep_ms));
+        let kept = before.unwrap_or(EVERY_AND_KEEP_MS);
+        let (every_ms, keep_ms) = (every_ms.unwrap_or(kept.0), keep_ms.unwrap_or(kept.1));
         match keep_ms.checked_div(every_ms) {
-            None if self.catalog().await.archive.schedules.contains_key(&table) => {}
+            None if before.is_some() => {}
             None => return Err(Status::not_found(format!("the table {table} has no schedule"))),
             Some(1..=SCHEDULED_MAX) => self.0.archive.check().await.map_err(failed)?,
             Some(_) => {
@@ -94,8 +100,8 @@ impl backups_server::Backups for Backups {
             }
         }
         let every_and_keep_ms = (every_ms > 0).then_some((every_ms, keep_ms));
-        self.0.change(ArchiveChange::Schedule { table, every_and_keep_ms }.into()).await?;
-        Ok(Response::new(Empty {}))
+        self.0.change(ArchiveChange::Schedule { table: table.clone(), every_and_keep_ms }.into()).await?;
+        Ok(Response::new(Schedule { table, every_ms, keep_ms, late_ms: 0 }))
     }
 
     async fn restore_table(&self, request: Request<RestoreTableRequest>) -> Answer<Restore> {

@@ -15,9 +15,8 @@ use crate::{
     show,
 };
 use serde_json::json;
-use stator_catalog::archive::DAY_MS;
 use stator_proto::backups::{
-    Backup, BackupRequest, CreateBackupRequest, ListBackupsReply, ListBackupsRequest, ScheduleBackupsRequest,
+    Backup, BackupRequest, CreateBackupRequest, ListBackupsReply, ListBackupsRequest, Schedule, ScheduleBackupsRequest,
     backup::Status, backups_client::BackupsClient,
 };
 use std::time::Duration;
@@ -64,13 +63,10 @@ async fn backup(command: BackupCommand, mut node: Client) -> Result<(), ServerEr
             show::line(&format!("backup {} of table {} is deleted", backup.id, backup.table));
         }
         BackupCommand::Schedule { table, every, keep, off } => {
-            let listed = node.list_backups(ListBackupsRequest { table: Some(table.clone()) }).await.map_err(told)?;
-            let before =
-                listed.get_ref().schedules.first().map_or((DAY_MS, 30 * DAY_MS), |one| (one.every_ms, one.keep_ms));
-            let ms = |given: Option<Duration>, before| given.map_or(before, |given| given.as_millis() as u64);
-            let (every_ms, keep_ms) = if off { (0, 0) } else { (ms(every, before.0), ms(keep, before.1)) };
-            let request = ScheduleBackupsRequest { table: table.clone(), every_ms, keep_ms };
-            node.schedule_backups(request).await.map_err(told)?;
+            let ms = |given: Option<Duration>| given.map(|given| given.as_millis() as u64);
+            let every_ms = if off { Some(0) } else { ms(every) };
+            let request = ScheduleBackupsRequest { table: table.clone(), every_ms, keep_ms: ms(keep) };
+            let Schedule { every_ms, keep_ms, .. } = node.schedule_backups(request).await.map_err(told)?.into_inner();
             let (every, keep) = (show::duration(every_ms), show::duration(keep_ms));
             show::line(&match off {
                 true => format!("{table} has no schedule any more"),
@@ -122,14 +118,14 @@ fn list(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) {
     let failed = backups.iter().filter(|one| one.status() == Status::Failed);
     let failed = failed.map(|one| format!("backup {} has failed: {}", one.id, one.failure));
     let windows = windows.iter().map(|one| {
-        let (from, until) = (
-            show::date(one.earliest_ms.next_multiple_of(1_000)),
-            show::date(one.latest_ms.max(one.earliest_ms.next_multiple_of(1_000))),
-        );
-        format!(
-            "{} can be restored to any time from {from} on, for {} days; archived until {until}",
-            one.table, one.days
-        )
+        // Dates are shown in seconds, and what is shown must lie inside the window.
+        let from_ms = one.earliest_ms.next_multiple_of(1_000);
+        let archived = match one.latest_ms < from_ms {
+            true => "nothing of that is archived yet".to_owned(),
+            false => format!("archived until {}", show::date(one.latest_ms)),
+        };
+        let (table, from, days) = (&one.table, show::date(from_ms), one.days);
+        format!("{table} can be restored to any time from {from} on, for {days} days; {archived}")
     });
     let schedules = schedules.iter().map(|one| {
         let (every, keep) = (show::duration(one.every_ms), show::duration(one.keep_ms));
