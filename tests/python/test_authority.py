@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import cluster as clusters
 from cluster import binary, wait_until
 from conftest import create_table
+from region import Region
 from test_functions import lambda_client, zipped
-from test_regions import Region
 from test_streams import streams_client
 from test_three_nodes import Writer, items, voters_everywhere
 

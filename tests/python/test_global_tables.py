@@ -11,8 +11,8 @@ import pytest
 import cluster as clusters
 from cluster import REGION, binary, wait_until
 from refusals import refused
+from region import Region
 from test_functions import ROLE, zipped
-from test_regions import Region
 
 AWAY = "eu-west-1"
 

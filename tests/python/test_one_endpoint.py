@@ -15,7 +15,7 @@ from botocore.credentials import Credentials
 import cluster as clusters
 from cluster import ROOT_KEY, ROOT_SECRET, wait_until
 from refusals import refused
-from test_regions import Region
+from region import Region
 from test_terraform import refresh, wait_active
 
 HOME, AWAY = "us-east-1", "eu-west-1"

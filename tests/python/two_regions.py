@@ -1,38 +1,30 @@
 """Two regions that know each other only by a line, and a table that they have together."""
 
 import contextlib
-import os
-import subprocess
 
 import cluster as clusters
 from line import HERE, Line
+from region import Region
 
 NAMES = ("us-east-1", "eu-west-1")
 TABLE = "experiment"
 
 
-class Region:
+class RegionBehindLine(Region):
     """A cluster of one node. The line is how the other region reaches it."""
 
     def __init__(self, name, folder):
         folder.mkdir(exist_ok=True)
-        (port,) = clusters.free_ports(1)
-        self.name, self.address = name, f"{HERE}:{port}"
-        self.cluster = clusters.started_nodes(folder, 1, "--region", name, "--peer-advertise", self.address)
-        self.node = self.cluster.nodes[0]
-        listening = self.node.arguments[self.node.arguments.index("--peer-listen") + 1]
-        self.line = Line(port, int(listening.rpartition(":")[2]))
+        (self.port,) = clusters.free_ports(1)
+        super().__init__(folder, name, "--peer-advertise", self.address)
+        self.line = Line(self.port, int(super().address.rpartition(":")[2]))
+
+    @property
+    def address(self):
+        return f"{HERE}:{self.port}"
 
     def client(self):
         return self.cluster.client()
-
-    def command(self, *arguments, **variables):
-        """`stator regions` here."""
-        command = [clusters.binary(), "regions", *arguments, "--data", str(self.node.data)]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=30, env=os.environ | variables)
-        if done.returncode != 0:
-            raise RuntimeError(f"`stator regions {arguments[0]}` in {self.name} says: {done.stderr.strip()}")
-        return done.stdout.strip()
 
     def contacts(self):
         """Where this region reaches each other one that answers."""
@@ -46,7 +38,7 @@ def started(folder):
     regions = []
     try:
         for name in NAMES:
-            regions.append(Region(name, folder / name))
+            regions.append(RegionBehindLine(name, folder / name))
             clusters.start(regions[-1].cluster)
         yield regions
     finally:
@@ -55,7 +47,8 @@ def started(folder):
 
 
 def link(home, away):
-    home.command("add", away.address, STATOR_REGION_SECRET=away.command("secret"))
+    said = home.link(away)
+    assert said == f"linked with {away.name}", said
     for region, other in ((home, away), (away, home)):
         way = f"the way from {region.name} to {other.name} over the line"
         clusters.wait_until(lambda: region.contacts()[:1] == [other.address], what=way)
