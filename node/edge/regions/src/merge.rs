@@ -46,14 +46,16 @@ impl RegionService {
     pub(crate) async fn merge(&self, from: RegionId, group: u128, items: Vec<ItemVersion>) -> Answer {
         let Some(table) = self.table_of(group, from) else { return no_replica() };
         let deadline = self.node.deadline(MERGE_MAX);
-        let parts = self.divide(table.id, items).into_iter().map(|(token, part)| {
-            let merge = Merge { items: part.items.clone() };
-            self.merge_part((&table, token), part, merge, deadline)
-        });
+        let parts = self.divide(table.id, items);
+        let merges = parts.iter().map(|(token, part)| self.merge_part((&table, *token), part, deadline));
+        let outcomes = join_all(merges).await;
+        let has_advanced = outcomes.iter().any(Result::is_ok);
         let mut busy = Vec::new();
-        for merged in join_all(parts).await {
-            match merged {
+        for ((_, part), outcome) in parts.iter().zip(outcomes) {
+            match outcome {
                 Ok(places) => busy.extend(places),
+                // The other parts may have filled its queue, and would again if all came again.
+                Err(Refusal::Overloaded) if has_advanced => busy.extend(&part.places),
                 // What was merged already may come again.
                 Err(refusal) => return Answer::Refused(refusal.to_string()),
             }
@@ -112,10 +114,10 @@ impl RegionService {
     async fn merge_part(
         &self,
         (table, token): (&TableDescription, Token),
-        part: Part,
-        merge: Merge,
+        part: &Part,
         deadline: Deadline,
     ) -> Result<Vec<u32>, Refusal> {
+        let merge = Merge { items: part.items.clone() };
         let merged = self.door.ask((table.id, token), merge, Consistency::Strong, deadline).await?;
         let Merged { busy, conflicts } = merged;
         for conflict in conflicts {

@@ -37,7 +37,7 @@ pub struct SharedTable {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Answer {
     Done,
-    /// The numbers of items on which transactions are under way: they are to be sent again.
+    /// The numbers of items that are to be sent again: transactions are under way on them, or their partition has no room now.
     Merged {
         busy: Vec<u32>,
     },
