@@ -9,6 +9,8 @@ use clap::ValueEnum;
 use stator_workloads::Counts;
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+const VIOLATIONS_TOLD_MAX: usize = 5;
+
 /// The sum of runs.
 #[derive(Default)]
 pub struct Record {
@@ -62,7 +64,7 @@ impl fmt::Display for Record {
 
 /// What was not true in a run, and the command that repeats it.
 pub fn describe(outcome: &Outcome, settings: &RunSettings) -> String {
-    let (seed, workloads, violations) = (outcome.seed, outcome.workloads.join(", "), outcome.violations.join("\n"));
+    let (seed, workloads, violations) = (outcome.seed, outcome.workloads.join(", "), first_violations(outcome));
     let again = command(seed, settings);
     format!("seed {seed} FAILED, with workloads {workloads}\n{violations}\nagain: {again} --trace trace.txt")
 }
@@ -73,8 +75,15 @@ pub fn smallest(failing: Outcome, settings: &RunSettings) -> (String, Outcome) {
     let again = command(smallest.seed, &RunSettings { only_faults: Some(left.clone()), ..settings.clone() });
     let mut lines = vec![format!("it fails with {} faults as well: {again}", left.len())];
     lines.extend(left.iter().zip(&smallest.faults).map(|(number, fault)| format!("  {number}: {fault}")));
-    lines.extend(smallest.violations.iter().cloned());
+    lines.push(first_violations(&smallest));
     (lines.join("\n"), smallest)
+}
+
+/// Most of the later ones follow from the first: a run that is broken off has no last reads.
+fn first_violations(outcome: &Outcome) -> String {
+    let (first, rest) = outcome.violations.split_at(outcome.violations.len().min(VIOLATIONS_TOLD_MAX));
+    let more = (!rest.is_empty()).then(|| format!("\nand {} more", rest.len()));
+    first.join("\n") + &more.unwrap_or_default()
 }
 
 fn command(seed: u64, settings: &RunSettings) -> String {
