@@ -463,6 +463,13 @@ pub enum Failure {
     Absurd(String),
 }
 
+impl Failure {
+    /// Of a write to another region, whatever that one answers: it may have its effect here at any later time, or lose.
+    pub fn remote() -> Failure {
+        Failure::Unknown("it was sent to another region".to_owned())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

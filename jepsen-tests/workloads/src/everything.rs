@@ -1,6 +1,6 @@
 //! Tables that have everything at once: sort keys, a local and a global index, a stream, a trigger, time to live. Items of all sizes are
 //! changed by single writes, batches, transactions and PartiQL, on condition or not, while some of them expire; and one of the two tables
-//! is deleted and made again.
+//! is deleted and made again. The other may have a replica in another region.
 //!
 //! Nearly each write has a value of its own, so that whoever sees an item knows whose work it is. A refusal is an answer, too: its reason
 //! is true of the item at some moment of the request, and what was refused is never seen.
@@ -188,6 +188,10 @@ impl Workload for Everything {
             // Its outcome is in the history.
             let _ = session.call(operation).await;
         })
+    }
+
+    fn remote_write(&self, session: &Session) -> Option<Operation> {
+        Some(self.blind_write(session))
     }
 
     /// Items, indexes, stream and trigger tell the same, once everything that is due has left.

@@ -1,7 +1,7 @@
 //! What clients did and saw, in the order in which they began. Kept in memory, and as lines of JSON if somebody listens: a
 //! line when an operation begins and one when it ends, so that the history of a run that was broken off can be judged.
 
-use crate::client::{Answer, Operation, Outcome};
+use crate::client::{Answer, Failure, Operation, Outcome};
 use serde::{Deserialize, Serialize};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -23,6 +23,11 @@ pub struct Event {
 }
 
 impl Event {
+    /// Whether it was sent to another region.
+    pub fn is_remote(&self) -> bool {
+        self.outcome == Some(Err(Failure::remote()))
+    }
+
     pub fn answer(&self) -> Option<&Answer> {
         self.outcome.as_ref()?.as_ref().ok()
     }

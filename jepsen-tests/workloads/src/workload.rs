@@ -53,6 +53,11 @@ pub trait Workload: Send + Sync {
     /// One turn of one client: an operation, or a few that belong together. Failures are in the history.
     fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()>;
 
+    /// A write for a client of another region, if the first table can have a replica there. Its outcome is [`Failure::remote`].
+    fn remote_write(&self, _: &Session) -> Option<Operation> {
+        None
+    }
+
     /// Eventual reads that must see the last values when all has been healed and quiet for some seconds. An instrument that can sends
     /// them to each node, as a group, before the last reads.
     fn quiet_reads(&self) -> Vec<Operation> {

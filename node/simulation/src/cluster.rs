@@ -7,6 +7,7 @@ use crate::{
     functions::Functions,
     lines::Lines,
     network::{Weather, Wires},
+    regions::place,
     stores::Stores,
     tasks::Life,
     world::World,
@@ -66,11 +67,6 @@ pub struct Place {
 }
 
 impl Place {
-    /// Of a cluster that is linked with no other.
-    fn alone(world: &Arc<World>) -> Place {
-        Place { cluster_id: 1, region: "us-east-1", lines: Lines::new(world.clone()) }
-    }
-
     pub fn region_id(&self) -> RegionId {
         RegionId::of_cluster(self.cluster_id)
     }
@@ -110,7 +106,7 @@ impl Cluster {
         settings: AllSettings,
         flush_most: Duration,
     ) -> Arc<Cluster> {
-        let place = Place::alone(&world);
+        let place = place(0, &Lines::new(world.clone()));
         Cluster::at(place, world, wires, settings, flush_most)
     }
 

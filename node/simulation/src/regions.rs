@@ -1,6 +1,7 @@
 //! A table in several regions, written in all of them while lines are cut, nodes die and clocks are wrong. Healed and quiet, every region
 //! has the same items, and what only one region writes is as that one left it.
 
+pub(crate) mod neighbour;
 pub(crate) mod troubles;
 
 use crate::{
@@ -18,7 +19,7 @@ use stator_item::NodeId;
 use stator_jobs::AllSettings;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-const NAMES: [&str; 3] = ["eu-west-1", "us-east-1", "ap-south-1"];
+const NAMES: [&str; 3] = ["us-east-1", "eu-west-1", "ap-south-1"];
 /// How long clients work, in simulated time.
 const WORK: Duration = Duration::from_secs(20);
 /// Keys that every region writes, and keys of each region alone.
@@ -37,25 +38,35 @@ struct Regions {
     lines: Arc<Lines>,
 }
 
+/// Of the first region, the second or the third.
+pub(crate) fn place(region: usize, lines: &Arc<Lines>) -> Place {
+    Place { cluster_id: (region as u128 + 1) << 96 | 7, region: NAMES[region], lines: lines.clone() }
+}
+
 impl Regions {
     /// Linked clusters, the first of three nodes, the others of one.
     async fn grow(seed: u64) -> Result<Regions, String> {
         let lines = Lines::new(World::new(seed, false));
         let mut clusters = Vec::new();
-        for (number, region) in (1_u32..).zip(NAMES) {
-            let world = World::new(seed + (u64::from(number) << 32), false);
+        for region in 0..NAMES.len() {
+            let world = World::new(seed + ((region as u64 + 1) << 32), false);
             let wires = Wires::new(world.clone(), Weather::default());
-            let place = Place { cluster_id: u128::from(number) << 96 | 7, region, lines: lines.clone() };
             let mut settings = AllSettings::default();
             // What is needed no more goes while there is still something to go wrong.
             settings.consumers.tombstones_look_every = Duration::from_secs(1);
-            let cluster = Cluster::at(place, world, wires, settings, Duration::from_secs(5));
+            let cluster = Cluster::at(place(region, &lines), world, wires, settings, Duration::from_secs(5));
             for _ in 0..if clusters.is_empty() { 3 } else { 1 } {
                 cluster.add(1.0).await?;
             }
             clusters.push(cluster);
         }
-        let linked = clusters.iter().map(|cluster| LinkedRegion {
+        let regions = Regions { clusters, lines };
+        regions.link().await?;
+        Ok(regions)
+    }
+
+    async fn link(&self) -> Result<(), String> {
+        let linked = self.clusters.iter().map(|cluster| LinkedRegion {
             id: cluster.place.region_id(),
             cluster_id: cluster.place.cluster_id,
             name: cluster.place.region.to_owned(),
@@ -65,7 +76,7 @@ impl Regions {
             linked_ms: 0,
         });
         let linked: Vec<LinkedRegion> = linked.collect();
-        for cluster in &clusters {
+        for cluster in &self.clusters {
             let regions = linked.iter().filter(|region| region.id != cluster.place.region_id()).cloned().collect();
             let account_id = "000000000000".to_owned();
             let link = RegionChange::Link { regions, account_id, by: Introduction::Operator };
@@ -73,7 +84,7 @@ impl Regions {
             let change = Change::Region(Box::new(link));
             node.change(change, node.deadline(Duration::from_secs(30))).await.map_err(|error| error.to_string())?;
         }
-        Ok(Regions { clusters, lines })
+        Ok(())
     }
 
     /// Asks a region's nodes one after the other until one says what is wanted.
@@ -124,20 +135,29 @@ impl Regions {
 
     /// Gives it a replica in each of the other regions.
     async fn make_replicas(&self) -> Result<(), String> {
+        for name in &NAMES[1..] {
+            self.begin_replica("table", name).await?;
+            self.await_replica("table", name).await?;
+        }
+        Ok(())
+    }
+
+    /// Asks the first region for a replica in another.
+    async fn begin_replica(&self, table: &str, region: &str) -> Result<(), String> {
         // The answer to an attempt that has made it may be lost.
         let is_done =
             |status: u16, said: &Json| (status == 200 || said.to_string().contains("already existed")).then_some(());
-        for name in &NAMES[1..] {
-            let create = json!({"TableName": "table", "ReplicaUpdates": [{"Create": {"RegionName": name}}]});
-            self.until(0, (Operation::UpdateTable, create), is_done).await?;
-            let is_active = |_: u16, said: &Json| {
-                let replicas = said["Table"]["Replicas"].as_array()?;
-                let replica = replicas.iter().find(|replica| replica["RegionName"] == *name)?;
-                (replica["ReplicaStatus"] == "ACTIVE" && said["Table"]["TableStatus"] == "ACTIVE").then_some(())
-            };
-            self.until(0, (Operation::DescribeTable, json!({"TableName": "table"})), is_active).await?;
-        }
-        Ok(())
+        let create = json!({"TableName": table, "ReplicaUpdates": [{"Create": {"RegionName": region}}]});
+        self.until(0, (Operation::UpdateTable, create), is_done).await
+    }
+
+    async fn await_replica(&self, table: &str, region: &str) -> Result<(), String> {
+        let is_active = |_: u16, said: &Json| {
+            let replicas = said["Table"]["Replicas"].as_array()?;
+            let replica = replicas.iter().find(|replica| replica["RegionName"] == region)?;
+            (replica["ReplicaStatus"] == "ACTIVE" && said["Table"]["TableStatus"] == "ACTIVE").then_some(())
+        };
+        self.until(0, (Operation::DescribeTable, json!({"TableName": table})), is_active).await
     }
 
     /// One client of a region. Returns how it left the keys that nobody else writes, as far as it is sure of that; 0: without an item.

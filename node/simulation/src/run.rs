@@ -6,6 +6,7 @@ use crate::{
     cluster::Cluster,
     faults::{Kind, Planned, heal, torment},
     network::{Weather, Wires},
+    regions::neighbour::Neighbour,
     replicas::{compare, damage, differences},
     successors::{favour_returners, hand_round},
     surroundings::RunSurroundings,
@@ -112,6 +113,11 @@ const SESSIONS_MAX: u64 = 100;
 /// Whose session reads everything once more.
 const LAST_READER: u64 = SESSIONS_MAX - 1;
 
+/// Whose session writes in another region.
+const REMOTE_WRITER: u64 = SESSIONS_MAX - 2;
+/// The workload whose first table may have a replica there.
+const GLOBAL: &str = "everything";
+
 /// A workload with its history.
 struct Running {
     workload: Box<dyn Workload>,
@@ -140,9 +146,20 @@ async fn unfold(seed: u64, settings: &RunSettings) -> Outcome {
         *cluster.stores.setup.lock() = setup.clone();
         tokio::spawn(note_failures(cluster.clone(), failures.clone()));
     }
-    let lived = live(&cluster, &mix, &workloads).await;
+    let mut neighbour = None;
+    let lived = async {
+        prepare(&cluster, &mix, &workloads).await?;
+        if let Some(running) = workloads.iter().find(|running| mix.has_neighbour && running.workload.name() == GLOBAL) {
+            let (table, _) = running.workload.tables().remove(0);
+            neighbour = Some(Neighbour::beside(&cluster, table, mix.cluster.clone()).await?);
+        }
+        live(&cluster, &mix, &workloads, neighbour.as_ref()).await?;
+        look_back(&cluster, &mix, &workloads, neighbour.as_ref()).await
+    };
+    let lived = lived.await;
     let mut violations: Vec<String> = failures.lock().iter().cloned().chain(lived.err()).collect();
     violations.extend(world.panics());
+    violations.extend(neighbour.iter().flat_map(Neighbour::dissolve));
     let (mut counts, mut figures) = (Counts::default(), BTreeMap::new());
     for running in &workloads {
         let of = running.history.counts();
@@ -178,13 +195,12 @@ fn condemn(running: &Running, violations: &mut Vec<String>, figures: &mut BTreeM
     figures.extend(judgement.figures.into_iter().map(|(figure, value)| (format!("{name} {figure}"), value)));
 }
 
-async fn live(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> Result<(), String> {
-    let mut rates = mix.clock_rates.iter();
-    cluster.add(*rates.next().unwrap_or(&1.0)).await?;
-    let world = cluster.world.clone();
+/// Starts the first node, and makes the tables.
+async fn prepare(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> Result<(), String> {
+    cluster.add(*mix.clock_rates.first().unwrap_or(&1.0)).await?;
     for running in workloads {
         let client = Client { cluster: cluster.clone(), number: 0, node: None };
-        make_tables(&client, &*world, &running.workload.tables()).await?;
+        make_tables(&client, &*cluster.world, &running.workload.tables()).await?;
         for (table, promise) in running.workload.promises() {
             accelerate(cluster, table, asked(promise)).await?;
         }
@@ -195,7 +211,17 @@ async fn live(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> 
             }
         }
     }
-    let over = Arc::new(AtomicBool::new(false));
+    Ok(())
+}
+
+/// Clients work while the cluster grows and is broken; then it heals.
+async fn live(
+    cluster: &Arc<Cluster>,
+    mix: &Mix,
+    workloads: &[Arc<Running>],
+    neighbour: Option<&Neighbour>,
+) -> Result<(), String> {
+    let (world, over) = (&cluster.world, Arc::new(AtomicBool::new(false)));
     let mut clients = Vec::new();
     for (at, running) in workloads.iter().enumerate() {
         for number in 0..mix.clients_each {
@@ -203,8 +229,26 @@ async fn live(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> 
             clients.push(tokio::spawn(work(running.clone(), session, world.clone(), over.clone())));
         }
     }
+    let here = async {
+        let broken = grow_and_break(cluster, mix).await;
+        over.store(true, Ordering::Relaxed);
+        broken
+    };
+    let there = async {
+        let global = workloads.iter().enumerate().find(|(_, running)| running.workload.name() == GLOBAL);
+        let Some((neighbour, (at, running))) = neighbour.zip(global) else { return Ok(()) };
+        neighbour.work(&*running.workload, session(cluster, running, at, REMOTE_WRITER), &over).await
+    };
+    tokio::try_join!(here, there)?;
+    for client in clients {
+        client.await.map_err(|error| format!("a client ended: {error}"))?;
+    }
+    Ok(())
+}
+
+async fn grow_and_break(cluster: &Arc<Cluster>, mix: &Mix) -> Result<(), String> {
     // The cluster grows under load, as one that is in use would.
-    for rate in rates {
+    for rate in mix.clock_rates.iter().skip(1) {
         cluster.add(*rate).await?;
     }
     let favouring = mix.favours_returners.then(|| tokio::spawn(favour_returners(cluster.clone())));
@@ -212,17 +256,27 @@ async fn live(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> 
     if let Some(favouring) = favouring {
         favouring.abort();
     }
-    over.store(true, Ordering::Relaxed);
-    world.note(|| "everything heals".to_owned());
+    cluster.world.note(|| "everything heals".to_owned());
     heal(cluster);
     // What waits for its time does not wait for hours.
     cluster.set_clocks_right();
-    for client in clients {
-        client.await.map_err(|error| format!("a client ended: {error}"))?;
-    }
+    Ok(())
+}
+
+/// Reads everything once more, and compares what has to be equal.
+async fn look_back(
+    cluster: &Arc<Cluster>,
+    mix: &Mix,
+    workloads: &[Arc<Running>],
+    neighbour: Option<&Neighbour>,
+) -> Result<(), String> {
     // Now, as what a replica remembers only for a while may be forgotten by the end.
     check_divergence(cluster)?;
     read_quietly(cluster, workloads).await;
+    // Before the last reads, which count on nothing being on its way.
+    if let Some(neighbour) = neighbour {
+        neighbour.compare().await?;
+    }
     let has_unfinished =
         !unfinished(cluster).is_empty() || cluster.nodes().iter().any(|id| cluster.node(*id).is_none());
     read_last(cluster, workloads).await?;
@@ -239,6 +293,10 @@ async fn live(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> 
     }
     tidy(cluster, mix).await?;
     settle(cluster, workloads).await?;
+    if let Some(neighbour) = neighbour {
+        neighbour.compare().await?;
+        neighbour.check().await?;
+    }
     match damage(cluster).as_slice() {
         [] => Ok(()),
         found => Err(format!("rows are damaged: {}", found.join("; "))),

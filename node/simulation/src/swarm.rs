@@ -43,6 +43,8 @@ pub struct Mix {
     pub favours_returners: bool,
     /// Whether all partitions get other leaders in the end, and everything is read once more.
     pub hands_round: bool,
+    /// Whether the first table of `everything`, if that runs, gets a replica in another region.
+    pub has_neighbour: bool,
     /// `None`: no workload uses the archive.
     pub archive: Option<ArchiveSetup>,
 }
@@ -108,6 +110,7 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
         flush_most: if dice.chance(300) { Duration::from_secs(60) } else { Duration::from_secs(5) },
         favours_returners: later.chance(400),
         hands_round: later.chance(150),
+        has_neighbour: later.chance(400),
         archive: None,
     }
     .with_archive(seed, settings)

@@ -62,6 +62,21 @@ impl Everything {
         }
     }
 
+    /// To the first table, and the same whatever the item was. What it puts does not expire: the other region could delete it before it
+    /// has sent it, and the stream here would show the expiry of an item that had none.
+    pub(super) fn blind_write(&self, session: &Session) -> Operation {
+        let (mut place, mut value) = self.choose(session);
+        while self.table(place.0) != self.tables[0] {
+            (place, value) = self.choose(session);
+        }
+        let (table, condition) = (self.tables[0].clone(), None);
+        if session.below(5) == 0 {
+            return Operation::Delete { table, key: key_item(place), condition };
+        }
+        let [_, grade, body] = self.attributes(session, value);
+        Operation::Put { table, item: new_item(place, value, [grade, body]), condition }
+    }
+
     /// An item, and a value that was never used before.
     fn choose(&self, session: &Session) -> (Place, i64) {
         let (collection, value) = self.keys.choose(session);

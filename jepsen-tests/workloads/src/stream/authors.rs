@@ -1,4 +1,6 @@
 //! Who made a change: records of expiry bear the service's identity, and no others do.
+//!
+//! Only in the region where the item expired first. Source: AWS Developer Guide, "DynamoDB Streams and Time to Live".
 
 use super::Seen;
 use crate::{
@@ -19,10 +21,12 @@ pub(super) fn check_authors(history: &[Event], table: &str, seen: &Seen<'_>, jud
             *deletes.entry(writes::key(&write)).or_default() += 1;
         }
     }
+    let is_global = history.iter().any(Event::is_remote);
     for (keys, records) in seen.by_item() {
         let mut by_clients = Vec::new();
         for (record, at) in records {
             match &record.identity {
+                None if is_global && removes_expired(record, &history[at]) => {}
                 None if record.new.is_none() => by_clients.push(at),
                 Some(_) if !is_expiry(record, &history[at]) => {
                     judgement.violate(AUTHORS, format!("this is no expiry: {record:?}"), vec![at]);
@@ -39,11 +43,13 @@ pub(super) fn check_authors(history: &[Event], table: &str, seen: &Seen<'_>, jud
     }
 }
 
-/// Whether the service has removed an item whose second may have come by the time of the event that showed it.
 fn is_expiry(record: &Record, shown: &Event) -> bool {
     let is_service = |(kind, principal): &(String, String)| kind == "Service" && principal == "dynamodb.amazonaws.com";
+    record.identity.as_ref().is_some_and(is_service) && removes_expired(record, shown)
+}
+
+/// Whether it removes an item whose second may have come by the time of the event that showed it.
+fn removes_expired(record: &Record, shown: &Event) -> bool {
     let expires = record.old.as_ref().and_then(|old| number(old, "expires"));
-    record.identity.as_ref().is_some_and(is_service)
-        && record.new.is_none()
-        && expires.is_some_and(|second| !shown.is_before(second))
+    record.new.is_none() && expires.is_some_and(|second| !shown.is_before(second))
 }
