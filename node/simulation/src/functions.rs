@@ -1,4 +1,4 @@
-//! Functions of a simulated cluster: they note what they are called with, and fail, hang and are slow as the dice say.
+//! Functions of a simulated cluster: they note what they are called with, and fail, hang and are slow as the dice say, or their names.
 
 use crate::{cluster::Cluster, world::World};
 use bytes::Bytes;
@@ -17,6 +17,14 @@ const FUNCTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long making or changing a mapping may take.
 const MAP_MAX: Duration = Duration::from_secs(4);
 
+/// A function whose name ends so never fails; or always, after it has seen all its records.
+pub const SOUND: &str = "sound";
+pub const BROKEN: &str = "broken";
+
+pub fn arn(function: &str) -> String {
+    format!("{PREFIX}{function}")
+}
+
 /// What functions have noted, by their ARNs.
 pub type Notes = BTreeMap<String, Vec<Delivery>>;
 
@@ -26,6 +34,8 @@ enum Fate {
     Succeeds,
     /// After so many records.
     Fails,
+    /// After all of them.
+    FailsLast,
     /// It names the record that it did not come to.
     Reports,
     Hangs,
@@ -51,7 +61,13 @@ impl Functions {
         Functions { world }
     }
 
-    fn fate(&self) -> Fate {
+    fn fate(&self, function: &str) -> Fate {
+        if function.ends_with(SOUND) {
+            return Fate::Succeeds;
+        }
+        if function.ends_with(BROKEN) {
+            return Fate::FailsLast;
+        }
         self.world.throw(|dice| match dice.below(100) {
             0..=69 => Fate::Succeeds,
             70..=77 => Fate::Fails,
@@ -64,7 +80,7 @@ impl Functions {
     }
 
     async fn call(&self, function: &str, payload: &Bytes) -> Result<Invoked, InvokeError> {
-        let fate = self.fate();
+        let fate = self.fate(function);
         match fate {
             Fate::Throttled => return Err(InvokeError::Throttled),
             Fate::Unavailable => return Err(InvokeError::Unavailable("the dice say so".to_owned())),
@@ -73,9 +89,10 @@ impl Functions {
         let pause = |most: Duration| self.world.throw(|dice| dice.between(Duration::ZERO, most));
         tokio::time::sleep(pause(Duration::from_millis(30))).await;
         let event: Value = serde_json::from_slice(payload).unwrap_or_default();
-        let records = event["Records"].as_array().cloned().unwrap_or_default();
+        // A destination is told of records in a report.
+        let records = event.get("payload").unwrap_or(&event)["Records"].as_array().cloned().unwrap_or_default();
         let handled = match fate {
-            Fate::Succeeds | Fate::Unheard => records.len(),
+            Fate::Succeeds | Fate::Unheard | Fate::FailsLast => records.len(),
             _ => self.world.throw(|dice| dice.below(records.len() as u64 + 1)) as usize,
         };
         for record in &records[..handled] {
@@ -85,7 +102,7 @@ impl Functions {
         let failed = || Ok(Invoked::Failed { error: Bytes::from_static(br#"{"errorMessage":"x"}"#) });
         match fate {
             Fate::Unheard => Err(InvokeError::Unavailable("the answer is lost".to_owned())),
-            Fate::Fails => failed(),
+            Fate::Fails | Fate::FailsLast => failed(),
             Fate::Hangs => {
                 tokio::time::sleep(FUNCTION_TIMEOUT).await;
                 failed()
@@ -132,9 +149,7 @@ pub async fn carry_out(cluster: &Cluster, through: NodeId, operation: &Operation
             };
             Some(map(&cluster.world, &node, table, mapping).await)
         }
-        Operation::Deliveries { table } => {
-            Some(Ok(Answer::Deliveries(cluster.world.deliveries(&format!("{PREFIX}{table}")))))
-        }
+        Operation::Deliveries { table } => Some(Ok(Answer::Deliveries(cluster.world.deliveries(&arn(table))))),
         _ => None,
     }
 }
@@ -145,7 +160,7 @@ async fn map(world: &World, node: &Node, table: &str, shape: &MappingShape) -> O
     let catalog = node.newest_catalog(deadline).await;
     let Some(table) = catalog.table(table) else { return Ok(Answer::NoSuchTable) };
     let Some(stream) = table.stream() else { return Ok(Answer::Stream(None)) };
-    let function = format!("{PREFIX}{}", table.name);
+    let function = arn(&table.name);
     let settings = MappingSettings {
         batch_size: shape.batch_size,
         parallelization: shape.parallelization,

@@ -141,6 +141,20 @@ fn stored(cluster: &Cluster, node: NodeId, catalog: &Catalog) -> BTreeMap<Partit
     all
 }
 
+/// The rows of these tables or partitions, on a disk that is sound.
+pub(crate) fn rows_of(rows: &dyn Rows, family: Family, numbers: &[u64]) -> Vec<(Family, Bytes, Bytes)> {
+    let (whole, mut found) = (KeyRange { start: Bytes::new(), end: None }, Vec::new());
+    let view = rows.view().expect("the disk is sound");
+    let scanned = view.scan(family, &whole, Direction::Forward, &mut |key, value| {
+        if numbers.iter().any(|number| key.starts_with(&number.to_be_bytes())) {
+            found.push((family, Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+        }
+        ControlFlow::Continue(())
+    });
+    scanned.expect("the disk is sound");
+    found
+}
+
 /// Keys of items begin with table (8 bytes), index number (2) and token (8); all others with their partition (8).
 fn owner(catalog: &Catalog, family: Family, key: &[u8]) -> Option<PartitionId> {
     let number = |at: usize| Some(u64::from_be_bytes(*key.get(at..)?.first_chunk()?));

@@ -5,17 +5,23 @@
 //! passes each with every seed; `mutants.rs` says which mistakes each shows.
 
 mod archive;
+mod asking;
 mod caches;
+mod capacity;
 mod catching_up;
+mod damage;
 mod entries;
 mod impairments;
+mod indexes;
 mod leases;
 mod operators;
 mod outages;
 mod regressions;
 mod requests;
 mod stage;
+mod streams;
 mod transactions;
+mod triggers;
 
 /// What came of a schedule.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -107,6 +113,8 @@ schedules! {
     REGION_EXPIRES = "region-expires", crate::regions::troubles::expires;
     /// A region dies for good when only one of the others has its last write.
     REGION_LOST = "region-lost", crate::regions::troubles::lost;
+    /// Items are deleted while a region with an older write is away. Their tombstones go when it is back, and not before.
+    REGION_TOMBSTONES = "region-tombstones", crate::regions::troubles::tombstones;
     /// A leader ends in order while all others have just started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a group that sleeps hands over, and nobody hears its successor ask for votes.
@@ -125,6 +133,8 @@ schedules! {
     LATE_PLAN = "late-plan", operators::late_plan;
     /// The founder loses its replica of the catalog while it is cut off, and starts with a copy in which it is alone.
     FORGOTTEN_CLUSTER = "forgotten-cluster", operators::forgotten_cluster;
+    /// One node after the other dies, and the last one tells what is missing.
+    NO_MAJORITY = "no-majority", operators::no_majority;
     /// Two of three nodes are lost for good, and the cluster is recovered from the third.
     LOST_MAJORITY = "lost-majority", operators::lost_majority;
     /// Three of five nodes are lost for good, and with them all replicas of a partition.
@@ -173,6 +183,36 @@ schedules! {
     RESTORE_AT_ROLL_OVER = "restore-at-roll-over", archive::restore_at_roll_over;
     /// The recovery period passes three times over.
     RETENTION = "retention", archive::retention;
+    /// A schedule of backups meets a store that is away and a node that dies.
+    SCHEDULED_BACKUPS = "scheduled-backups", archive::scheduled_backups;
+    /// The node that exports dies, each time at a later step, while the table is written. Each export is imported.
+    DYING_EXPORTER = "dying-exporter", archive::dying_exporter;
+    /// The node that imports dies, each time at a later step; once the objects have changed meanwhile.
+    DYING_IMPORTER = "dying-importer", archive::dying_importer;
+    /// The node that does bulk puts dies; they are cancelled; their reports cannot be stored.
+    DYING_BULK_PUTS = "dying-bulk-puts", archive::dying_bulk_puts;
+    /// A trigger's leader loses its power shortly after a call, on a table with little load: no record comes twice.
+    QUIET_CRASH = "quiet-crash", triggers::quiet_crash;
+    /// Functions fail for good, and the leader dies while their destinations are told.
+    DISCARDED_RECORDS = "discarded-records", triggers::discarded_records;
+    /// A trigger begins at the latest record, is disabled, enabled and deleted; another one outlives its stream.
+    ENDS_OF_A_TRIGGER = "ends-of-a-trigger", triggers::ends_of_a_trigger;
+    /// A new leader is asked for a stream from every place that can be named.
+    PLACES_IN_A_STREAM = "places-in-a-stream", streams::places_in_a_stream;
+    /// A reader waits for a record: in vain, and until one is written.
+    WAITING_READER = "waiting-reader", streams::waiting_reader;
+    /// A table and its index use up their capacity, by reads, writes and transactions.
+    LIMITS = "limits", capacity::limits;
+    /// One partition of an index gets all that is written, then one of the table.
+    HOT_PARTITIONS = "hot-partitions", capacity::hot_partitions;
+    /// A leader dies, and indexes are asked by prefixes, filters and keys of four attributes, and offered keys that do not fit.
+    KEYS_OF_INDEXES = "keys-of-indexes", indexes::keys_of_indexes;
+    /// The same vectors are searched by each distance.
+    DISTANCES = "distances", indexes::distances;
+    /// Time to live is enabled on many old items while their leader dies, then disabled, and enabled on another attribute.
+    LATE_TIME_TO_LIVE = "late-time-to-live", indexes::late_time_to_live;
+    /// Each row of a table is lost, overwritten and doubled in turn.
+    DAMAGED_ROWS = "damaged-rows", damage::damaged_rows;
     /// A leader dies, and the others are asked for ranges of keys, projections and old values, which no workload asks for.
     RARE_REQUESTS = "rare-requests", requests::rare_requests;
     /// An entry comes into the log of another term than it was evaluated in.

@@ -1,11 +1,11 @@
 //! Schedules for regions: troubles after which it is known what every region has to have.
 
 use super::{BEFORE, HOURS_MS, NAMES, Regions, play_with};
-use crate::{faults::heal, schedules::Played};
+use crate::{faults::heal, replicas::rows_of, schedules::Played};
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::{Change, RegionChange};
-use stator_environment::DiskError;
+use stator_environment::{DiskError, Family};
 use stator_item::NodeId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -46,6 +46,14 @@ impl Regions {
 
     async fn delete(&self, region: usize, pk: &str) -> Result<(), String> {
         self.done(region, Operation::DeleteItem, json!({"Key": {"pk": {"S": pk}}})).await
+    }
+
+    /// Items and tombstones of the table, as the first node of a region stores them.
+    fn rows(&self, region: usize) -> Result<usize, String> {
+        let cluster = &self.clusters[region];
+        let table =
+            cluster.newest_catalog().and_then(|catalog| Some(catalog.table("table")?.id)).ok_or("it has no table")?;
+        Ok(rows_of(&*cluster.rows(FIRST).ok_or("it has no disk")?, Family::Items, &[table.0]).len())
     }
 
     /// The median time of a write in the first region.
@@ -282,5 +290,36 @@ pub(crate) fn lost(seed: u64) -> Played {
             node.change(unlink, node.deadline(A_WHILE)).await.map_err(|error| error.to_string())?;
         }
         regions.have([1], "last", number(1)).await
+    })
+}
+
+pub(crate) fn tombstones(seed: u64) -> Played {
+    play_with(seed, async |regions| {
+        regions.make_global_table().await?;
+        let standing = regions.rows(1)?;
+        regions.cut(2, 0);
+        regions.cut(2, 1);
+        regions.put(2, "before-0", number(1)).await?;
+        sleep(Duration::from_secs(1)).await;
+        for at in 0..BEFORE {
+            regions.delete(0, &format!("before-{at}")).await?;
+        }
+        sleep(3 * A_WHILE).await;
+        if regions.rows(1)? != standing {
+            return Err("a tombstone has gone that a region does not have yet".to_owned());
+        }
+        regions.lines.mend_all();
+        // A partition says that nothing older will come when it is written to.
+        for _ in 0..20 {
+            for (region, at) in (0..3).flat_map(|region| (0..8).map(move |at| (region, at))) {
+                regions.put(region, &format!("later-{at}"), number(at)).await?;
+            }
+            sleep(A_WHILE).await;
+            if regions.rows(1)? == standing - BEFORE + 8 {
+                let items = regions.equal_items().await?;
+                return if items.len() == 8 { Ok(()) } else { Err(format!("what was deleted is back: {items:?}")) };
+            }
+        }
+        Err(format!("tombstones stay: {} rows, of {standing} before", regions.rows(1)?))
     })
 }

@@ -1,9 +1,11 @@
 //! Backups and restores meet a store that fails, nodes that die or wake, and the ends of chains.
 
 mod chains;
+mod files;
 mod story;
 
-pub(super) use chains::{quota, restore_at_roll_over, retention, roll_over};
+pub(super) use chains::{quota, restore_at_roll_over, retention, roll_over, scheduled_backups};
+pub(super) use files::{dying_bulk_puts, dying_exporter, dying_importer};
 
 use super::{
     Played,

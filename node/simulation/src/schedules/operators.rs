@@ -2,6 +2,7 @@
 
 use super::{
     Played,
+    asking::unequal,
     stage::{AMPLE, ELECTED_WITHIN, HOLDERS, Stage, never_quiescent, play},
 };
 use crate::{
@@ -12,6 +13,7 @@ use crate::{
     world::World,
 };
 use stator_catalog::{Catalog, Change, MembershipProposal, PartitionDescription, Recovery, Role, recovery::recoveries};
+use stator_cluster::NoMajority;
 use stator_cluster::recovery::{Plan, RecoveryError};
 use stator_item::{NodeId, PartitionId};
 use stator_jobs::AllSettings;
@@ -159,6 +161,25 @@ async fn lose(stage: &Stage, lost: BTreeSet<NodeId>, asked: NodeId) -> Recovery 
     }
     stage.catalog_becomes("three replicas again", has_three_everywhere).await;
     recoveries(&node.catalog()).last().cloned().expect("it leaves a record")
+}
+
+pub(super) fn no_majority(seed: u64) -> Played {
+    play(seed, AllSettings::default(), async |stage| {
+        let (mut played, survivor) = (Played::default(), HOLDERS[seed as usize % 3]);
+        let (node, others) = (stage.cluster.node(survivor).expect("it runs"), stage.others(survivor));
+        let told = || NoMajority::seen_by(&node).map(|lacking| lacking.to_string());
+        stage.cluster.kill(others[0]);
+        assert!(stage.comes(AMPLE, |_| !node.alive().contains(&others[0])).await, "a dead node counts as alive");
+        played.note(unequal("with two of three nodes", told(), None));
+        stage.cluster.kill(others[1]);
+        stage.comes(AMPLE, |_| told().is_some()).await;
+        let expected = format!("no majority: nodes {} and {} do not answer", others[0], others[1]);
+        played.note(unequal("with one", told(), Some(expected)));
+        stage.bring_back(others[0], &mut played).await;
+        stage.comes(AMPLE, |_| told().is_none()).await;
+        played.note(unequal("with two again", (told(), node.is_ready()), (None, true)));
+        played
+    })
 }
 
 pub(super) fn lost_majority(seed: u64) -> Played {

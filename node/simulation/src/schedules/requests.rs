@@ -2,6 +2,7 @@
 
 use super::{
     Played,
+    asking::number,
     stage::{AMPLE, HOLDERS, Stage, never_quiescent, play},
 };
 use serde_json::{Value as Json, json};
@@ -24,10 +25,6 @@ const RANGES: [Range; 6] = [
     (">= :a", |key| key >= 2),
     ("BETWEEN :a AND :b", |key| (2..=4).contains(&key)),
 ];
-
-fn number(number: i64) -> Json {
-    json!({"N": number.to_string()})
-}
 
 async fn answered(stage: &Stage, through: NodeId, operation: Operation, body: &Json) -> Json {
     match stage.ask(through, operation, body.clone(), AMPLE).await {

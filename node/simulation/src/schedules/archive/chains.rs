@@ -1,17 +1,17 @@
 //! Point-in-time recovery goes from one chain to the next.
 
-use super::story::{Items, KEYS, ensure, small, tell};
+use super::story::{Items, KEYS, Story, Told, ensure, small, tell};
 use crate::{
     schedules::{
         Played,
-        stage::{HOLDERS, Stage},
+        stage::{AMPLE, HOLDERS, Stage},
     },
     stores::Trouble,
 };
 use serde_json::json;
 use stator_api::Operation as Api;
 use stator_backups::Settings;
-use stator_catalog::archive::{ChainState, DAY_MS};
+use stator_catalog::archive::{ArchiveChange, BackupState, ChainState, DAY_MS};
 use stator_workloads::{
     Answer,
     backup_wire::{BackupAnswer, BackupCall, Source},
@@ -136,5 +136,40 @@ pub(in crate::schedules) fn retention(seed: u64) -> Played {
         story.restores(&backup, &held[0]).await?;
         story.call(BackupCall::Delete { arn }).await?;
         story.until("the end of the first chain", |story| story.chains()[0].id != first).await
+    })
+}
+
+/// A schedule makes a backup every four seconds and keeps each for ten, while the store is away for a while and its node dies.
+pub(in crate::schedules) fn scheduled_backups(seed: u64) -> Played {
+    tell(seed, small(), async |story| {
+        let schedule = async |story: &Story<'_>, every_and_keep_ms| -> Told {
+            let node = story.stage.cluster.node(story.controller().await?).ok_or("it has just died")?;
+            let change = ArchiveChange::Schedule { table: Stage::TABLE.to_owned(), every_and_keep_ms };
+            node.change(change.into(), node.deadline(AMPLE)).await.map(drop).map_err(|error| error.to_string())
+        };
+        let whole = |story: &Story<'_>| {
+            let catalog = story.catalog();
+            Vec::from_iter(
+                catalog
+                    .archive
+                    .backups
+                    .iter()
+                    .filter(|(_, one)| one.state == BackupState::Available)
+                    .map(|(id, _)| *id),
+            )
+        };
+        story.stores.trouble(|_| Some(Trouble::Away));
+        schedule(story, Some((4_000, 10_000))).await?;
+        sleep(Duration::from_secs(10)).await;
+        ensure(story.catalog().archive.late_ms(Stage::TABLE, story.now_ms()) > 0, || "no backup is late".to_owned())?;
+        story.stores.heal();
+        story.until("a backup", |story| !whole(story).is_empty()).await?;
+        let (first, controller) = (whole(story)[0], story.controller().await?);
+        story.stage.cluster.crash(controller);
+        story.stage.cluster.start(controller).await?;
+        story.until("the end of the first one", |story| !whole(story).contains(&first)).await?;
+        ensure((1..=3).contains(&whole(story).len()), || format!("the schedule keeps {:?}", whole(story)))?;
+        schedule(story, None).await?;
+        story.until("the end of all", |story| story.catalog().archive.backups.is_empty()).await
     })
 }

@@ -1,0 +1,74 @@
+//! A client that does not care which node answers, or how often it has to ask.
+
+use super::stage::{AMPLE, Stage};
+use serde_json::{Value as Json, json};
+use stator_api::Operation;
+use std::time::Duration;
+
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+const AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+pub fn number(number: impl ToString) -> Json {
+    json!({"N": number.to_string()})
+}
+
+/// `KeySchema` of these attributes: the hash key, then the range key.
+pub fn keys(names: &[&str]) -> Json {
+    names.iter().zip(["HASH", "RANGE"]).map(|(name, kind)| json!({"AttributeName": name, "KeyType": kind})).collect()
+}
+
+/// `AttributeDefinitions` of these names and types.
+pub fn attributes(typed: &[(&str, &str)]) -> Json {
+    typed.iter().map(|(name, kind)| json!({"AttributeName": name, "AttributeType": kind})).collect()
+}
+
+/// A request with more members, or other ones.
+pub fn with(mut body: Json, more: Json) -> Json {
+    more.as_object().into_iter().flatten().for_each(|(name, value)| body[name] = value.clone());
+    body
+}
+
+/// Asks one node after the other until the answer is so.
+async fn ask_until(stage: &Stage, operation: Operation, body: &Json, is_so: impl Fn(u16, &Json) -> bool) -> Json {
+    let (by, mut last) = (stage.now() + AMPLE, None);
+    for node in stage.cluster.nodes().into_iter().cycle().take_while(|_| stage.now() < by) {
+        match stage.ask(node, operation, body.clone(), ANSWER_MAX).await {
+            Some((status, answer)) if is_so(status, &answer) => return answer,
+            other => last = other.or(last),
+        }
+        tokio::time::sleep(AGAIN_AFTER).await;
+    }
+    panic!("{operation:?} {:.300} is never answered as it should be: {last:?}", body.to_string())
+}
+
+/// The answer, once the request has succeeded.
+pub async fn done(stage: &Stage, operation: Operation, body: Json) -> Json {
+    becomes(stage, operation, body, |_| true).await
+}
+
+/// The same, once it says so.
+pub async fn becomes(stage: &Stage, operation: Operation, body: Json, is_so: impl Fn(&Json) -> bool) -> Json {
+    ask_until(stage, operation, &body, |status, answer| status == 200 && is_so(answer)).await
+}
+
+/// What is broken, if the request is not refused with these words.
+pub async fn unrefused(stage: &Stage, operation: Operation, body: Json, words: &str) -> Option<String> {
+    let answer = ask_until(stage, operation, &body, |status, _| status < 500).await.to_string();
+    (!answer.contains(words)).then(|| format!("{operation:?} is not refused with {words:?}: {answer:.300}"))
+}
+
+/// Makes a table, on demand unless it says otherwise, and waits until it has its replicas. It is the stage's table then.
+pub async fn make_table(stage: &mut Stage, table: Json) -> Json {
+    let name = table["TableName"].as_str().expect("it has a name").to_owned();
+    done(stage, Operation::CreateTable, with(json!({"BillingMode": "PAY_PER_REQUEST"}), table)).await;
+    let is_active = |answer: &Json| answer["Table"]["TableStatus"] == "ACTIVE";
+    let mut described = becomes(stage, Operation::DescribeTable, json!({"TableName": name}), is_active).await;
+    stage.catalog_becomes("the table", |catalog| catalog.table(&name).is_some()).await;
+    stage.table = stage.cluster.newest_catalog().expect("a node is up").table(&name).expect("it was made").id;
+    described["Table"].take()
+}
+
+/// What is broken, if these differ.
+pub fn unequal<T: PartialEq + std::fmt::Debug>(what: &str, found: T, expected: T) -> Option<String> {
+    (found != expected).then(|| format!("{what}: {found:?}, not {expected:?}"))
+}
