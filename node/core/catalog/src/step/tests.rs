@@ -69,6 +69,10 @@ pub(crate) fn done(catalog: &mut Catalog, change: Change) -> Outcome {
     let outcome = catalog.step(change, &Stamp { now_ms: 1_000 }).expect("the change is made");
     // Nodes hear of nothing else.
     assert!(outcome != Outcome::Unchanged || *catalog == before, "something has changed");
+    // A node that has followed every change must know what one knows that has just read the catalog.
+    let mut read = catalog.clone();
+    read.derive();
+    assert!(read == *catalog, "what is derived has not followed");
     outcome
 }
 

@@ -42,6 +42,24 @@ fn nodes_join_start_again_and_leave() {
 }
 
 #[test]
+fn whatever_the_order_of_removals_the_last_voter_stays() {
+    for [first, second, last] in [[1, 2, 3], [2, 3, 1], [3, 1, 2]].map(|order| order.map(NodeId)) {
+        // The fourth node has no replica, and none moves meanwhile.
+        let (mut catalog, partition) = (cluster(4), PartitionId::CATALOG);
+        let keep = catalog.partition(partition).expect("there").members.clone();
+        let add = vec![(NodeId(2), Role::Voter), (NodeId(3), Role::Voter)];
+        let plan = Change::PlanMembers(MembershipProposal { partition, epoch: 1, keep, add });
+        let Outcome::Planned(planned) = done(&mut catalog, plan) else { panic!("a plan") };
+        done(&mut catalog, Change::MembersChanged { partition, epoch: 2, members: planned.members });
+        for id in [first, second] {
+            assert_eq!(done(&mut catalog, Change::RemoveNode { id }), Outcome::Done);
+        }
+        let alone = CatalogRefusal::OnlyVoter { node: last, partition };
+        assert_eq!(refused(&mut catalog, Change::RemoveNode { id: last }), alone);
+    }
+}
+
+#[test]
 fn join_tokens_admit_until_they_expire_or_are_removed() {
     let mut catalog = cluster(1);
     let (good, other) = (JoinTokenHash([1; 32]), JoinTokenHash([2; 32]));

@@ -76,3 +76,21 @@ fn a_region_that_is_a_moment_behind_keeps_its_records() {
     world.write(0, &format!("put a=1 s={}", "x".repeat(100_000)));
     assert_eq!(world.0[0].evaluate(&ReleaseLog { region: REGIONS[1] }.into()).effects, None);
 }
+
+#[test]
+fn late_news_of_a_former_copy_skips_nothing_of_the_next() {
+    let mut world = World::of(&table(false, false));
+    world.write(1, "put a=1");
+    world.send_all(1, 0);
+    world.send_all(0, 2);
+    world.write(0, "put a=2");
+    // It moves the cursor, so it is not passed over as a whole.
+    let RegionFeed { up_to, copy, copied, watermark_ms, .. } = world.feed(0, 2);
+    let late = MoveRegionFeed { region: REGIONS[2], to: up_to, watermark_ms, copy, copied };
+    let left = Replicate { version: 2, region: REGIONS[0], to: [REGIONS[2]].into(), lost: [REGIONS[1]].into() };
+    for command in [left.into(), late.into()] {
+        world.0[0].write(&command).expect("nothing is in the way");
+    }
+    world.send_all(0, 2);
+    assert_eq!(world.items(2), world.items(0), "what the lost region wrote has come, too");
+}
