@@ -41,7 +41,7 @@ pub enum Fault {
     Jump(u64, i64),
     /// The second node's wall clock jumps by a month, back or ahead. Always the same node's, as most clocks have to be about right.
     WrongMonth(bool),
-    /// Many messages are lost and doubled; all are late, and overtake one another.
+    /// Many messages are lost, doubled, or held up until the storm is over; all are late, and overtake one another.
     Storm,
     Delay,
     /// A node joins; one is taken out.
@@ -246,6 +246,7 @@ impl Fault {
             Fault::Storm => cluster.wires.set_weather(Weather {
                 loss_per_mille: 200,
                 duplicate_per_mille: 100,
+                late_per_mille: 300,
                 ..Weather::default()
             }),
             Fault::Delay => cluster.wires.set_weather(Weather {

@@ -25,6 +25,8 @@ pub struct Weather {
     pub loss_per_mille: u64,
     /// Requests that arrive twice, forwarded commands apart. (An answer that arrives twice is ignored by every transport.)
     pub duplicate_per_mille: u64,
+    /// Of the requests that are lost or meet a cut, those that arrive when all wires are mended: long after their senders have given up.
+    pub late_per_mille: u64,
 }
 
 impl Default for Weather {
@@ -35,6 +37,7 @@ impl Default for Weather {
             has_stragglers: true,
             loss_per_mille: 5,
             duplicate_per_mille: 5,
+            late_per_mille: 0,
         }
     }
 }
@@ -56,6 +59,9 @@ pub enum Moment {
 /// Is told of every moment of a message: sender, receiver, service.
 pub type Watch = Arc<dyn Fn(NodeId, NodeId, Service, Moment) + Send + Sync>;
 
+/// With its sender.
+type Request = (NodeId, Service, Bytes);
+
 /// The wires between all nodes.
 pub struct Wires {
     world: Arc<World>,
@@ -63,6 +69,8 @@ pub struct Wires {
     /// Directed: messages of the first do not reach the second.
     cuts: Mutex<BTreeSet<(NodeId, NodeId)>>,
     endpoints: Mutex<BTreeMap<NodeId, Endpoint>>,
+    /// By their receivers.
+    late: Mutex<BTreeMap<NodeId, Vec<Request>>>,
     dropped: Mutex<u64>,
     watch: Mutex<Option<Watch>>,
 }
@@ -74,6 +82,7 @@ impl Wires {
             weather: Mutex::new(weather),
             cuts: Mutex::new(BTreeSet::new()),
             endpoints: Mutex::new(BTreeMap::new()),
+            late: Mutex::default(),
             dropped: Mutex::new(0),
             watch: Mutex::default(),
         })
@@ -88,6 +97,8 @@ impl Wires {
     /// Pulls a node's plug, with its handlers.
     pub fn unplug(&self, node: NodeId) {
         self.endpoints.lock().remove(&node);
+        // A connection does not outlive its process.
+        self.late.lock().remove(&node);
     }
 
     pub fn cut(&self, from: NodeId, to: NodeId) {
@@ -100,6 +111,10 @@ impl Wires {
 
     pub fn mend_all(&self) {
         self.cuts.lock().clear();
+        let late = std::mem::take(&mut *self.late.lock());
+        for (to, requests) in late {
+            requests.into_iter().for_each(|(from, service, body)| drop(self.deliver(from, to, service, body)));
+        }
     }
 
     pub fn set_weather(&self, weather: Weather) {
@@ -137,6 +152,14 @@ impl Wires {
             *self.dropped.lock() += 1;
         }
         arrives
+    }
+
+    /// Keeps a request that has not arrived, if the weather has it come late.
+    fn hold_back(&self, to: NodeId, request: Request) {
+        let per_mille = self.weather.lock().late_per_mille;
+        if per_mille > 0 && self.endpoints.lock().contains_key(&to) && self.world.throw(|dice| dice.chance(per_mille)) {
+            self.late.lock().entry(to).or_default().push(request);
+        }
     }
 
     /// Hands a message to the receiver's handler, as a task of the receiver. `None`: nobody is there.
@@ -189,6 +212,7 @@ impl Network for Plug {
         Box::pin(async move {
             let attempt = async {
                 if from != to && !wires.carry(from, to).await {
+                    wires.hold_back(to, (from, service, body));
                     return lost(to).await;
                 }
                 wires.tell(from, to, service, Moment::Arrived);

@@ -87,6 +87,8 @@ schedules! {
     FORGOTTEN_COMMIT = "forgotten-commit", transactions::forgotten_commit;
     /// A coordinator dies when all others have prepared; then the leader of what it left behind dies with it.
     ABANDONED_INTENT = "abandoned-intent", transactions::abandoned_intent;
+    /// A participant is without a majority for two minutes, from the moment in which it has prepared.
+    LONG_AFTER_COMMIT = "long-after-commit", transactions::long_after_commit;
     /// Of two items one is there at any moment: each goes while the other is read, and comes back.
     PASSED_BATON = "passed-baton", transactions::passed_baton;
     /// An addition's answer is lost, and its second attempt meets a full queue.
@@ -145,6 +147,8 @@ schedules! {
     VOTER_WITHOUT_STATE = "voter-without-state", catching_up::voter_without_state;
     /// A node that has missed many writes is asked for eventually consistent reads as soon as it is back.
     RETURNING_READER = "returning-reader", catching_up::returning_reader;
+    /// A leader is cut off until it needs a snapshot, in which an item is about to expire, and leads again.
+    REBUILT_LEADER = "rebuilt-leader", catching_up::rebuilt_leader;
     /// A replica is moved away under slow reads; then its node starts again, and hears only one that does not know of it.
     DROPPED_REPLICA = "dropped-replica", catching_up::dropped_replica;
     /// A leader's disk syncs nothing for two minutes.
@@ -181,6 +185,8 @@ schedules! {
     ROLL_OVER = "roll-over", archive::roll_over;
     /// A chain is to end before the time of a restore that reads it.
     RESTORE_AT_ROLL_OVER = "restore-at-roll-over", archive::restore_at_roll_over;
+    /// A chain is to end while its segments cannot be stored.
+    ENDING_WHILE_AWAY = "ending-while-away", archive::ending_while_away;
     /// The recovery period passes three times over.
     RETENTION = "retention", archive::retention;
     /// A schedule of backups meets a store that is away and a node that dies.
@@ -215,6 +221,8 @@ schedules! {
     DAMAGED_ROWS = "damaged-rows", damage::damaged_rows;
     /// A leader dies, and the others are asked for ranges of keys, projections and old values, which no workload asks for.
     RARE_REQUESTS = "rare-requests", requests::rare_requests;
+    /// The first attempt of a write arrives when the second has been refused, and its condition has come to hold.
+    LATE_ATTEMPT = "late-attempt", requests::late_attempt;
     /// An entry comes into the log of another term than it was evaluated in.
     OTHER_TERM = "other-term", entries::other_term;
     /// An entry comes into the log without the one that it was evaluated on.

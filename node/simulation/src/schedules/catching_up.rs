@@ -2,9 +2,10 @@
 
 use super::{
     Played,
+    asking::{done, number, unequal},
     stage::{AMPLE, ELECTED_WITHIN, Stage, key, never_quiescent, number_in, play},
 };
-use crate::client::NODE_WAIT;
+use crate::{client::NODE_WAIT, clock::right_wall_ms};
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_item::NodeId;
@@ -151,4 +152,45 @@ async fn read_until_dropped(stage: &Stage, id: NodeId) -> Option<String> {
         }
     }
     None
+}
+
+/// What the node has worked out as a leader, such as when the next item expires, is of a state that the snapshot has replaced.
+pub(super) fn rebuilt_leader(seed: u64) -> Played {
+    play(seed, slow_snapshots(), async |stage| {
+        let (mut played, expiring, partition) = (Played::default(), stage.pk(1, true), stage.partition_of(PK));
+        let specification = json!({"Enabled": true, "AttributeName": "expires"});
+        done(
+            stage,
+            Operation::UpdateTimeToLive,
+            json!({"TableName": Stage::TABLE, "TimeToLiveSpecification": specification}),
+        )
+        .await;
+        let put = async |stage: &Stage, pk: &str, within_s: u64| {
+            let expires = number(right_wall_ms(stage.now()) / 1_000 + within_s);
+            let item = json!({"pk": {"S": pk}, "n": number(1), "expires": expires});
+            done(stage, Operation::PutItem, json!({"TableName": Stage::TABLE, "Item": item})).await;
+        };
+        put(stage, &stage.pk(2, true), 86_400).await;
+        sleep(Duration::from_secs(10)).await;
+        let former = stage.settled(PK).await.leader;
+        stage.isolate(former);
+        let other = stage.others(former)[0];
+        assert_eq!(stage.unserved(other, PK, AMPLE).await, None);
+        put(stage, &expiring, AMPLE.as_secs()).await;
+        sleep(Duration::from_secs(10)).await;
+        stage.cluster.wires.mend_all();
+        if !stage.comes(AMPLE, |stage| is_installing(stage, former)).await {
+            return played;
+        }
+        let (node, by) = (stage.cluster.node(former).expect("it runs"), stage.now() + AMPLE);
+        // Nothing is written any more that would remind it. Others may be given the partition again: it is taken back.
+        while stage.now() < by {
+            if let Some(leadership) = stage.leadership(partition).await.filter(|now| now.leader != former) {
+                node.hand_over(partition, leadership.leader, former).await;
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        played.note(unequal("an item that has expired", stage.read(other, &expiring, AMPLE).await, Some(0)));
+        played
+    })
 }

@@ -100,6 +100,13 @@ pub(super) fn keys_of_indexes(seed: u64) -> Played {
         }
         let got = done(stage, Operation::GetItem, of_table(json!({"Key": key, "ConsistentRead": true}))).await;
         played.note(unequal("after refusals", &got["Item"]["state"], &text("he")));
+        // What is just accepted is in the index: keys of 2,048 and 1,024 bytes, each of two attributes.
+        let land = text(&"x".repeat(2_047));
+        let item = json!({"pk": text("p"), "land": land, "state": text(&"x".repeat(1_020)), "sk": text("last")});
+        done(stage, Operation::PutItem, of_table(json!({"Item": item}))).await;
+        let mut of_land = query(global, "pk = :p AND land = :de", None);
+        of_land["ExpressionAttributeValues"][":de"] = land;
+        becomes(stage, Operation::Query, of_land, |page| all(&page["Items"], "sk") == ["last"]).await;
         played
     })
 }

@@ -1,15 +1,19 @@
-//! What workloads never ask for is answered alike through every node, also by a leader that has just taken over.
+//! What workloads never ask for is answered alike through every node, also by a leader that has just taken over. What was refused
+//! stays so.
 
 use super::{
     Played,
-    asking::number,
-    stage::{AMPLE, HOLDERS, Stage, never_quiescent, play},
+    asking::{number, unequal},
+    stage::{AMPLE, HOLDERS, Stage, WRITE_MAX, is_condition_refused, never_quiescent, play},
 };
+use crate::network::Weather;
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::TableStatus;
 use stator_item::NodeId;
 use stator_partition::insights::{List, top};
+use std::time::Duration;
+use tokio::time::sleep;
 
 const TABLE: &str = "ranges";
 /// Sort keys of the items. The key of the local index, `n`, runs the other way.
@@ -130,6 +134,30 @@ pub(super) fn rare_requests(seed: u64) -> Played {
         let most = top(told, 1).into_iter().find(|contributor| contributor.list == List::AccessedPartitionKeys);
         let requests = most.map_or(0, |most| most.counted.requests);
         played.note((requests < queries).then(|| format!("of {queries} queries of one key {requests} were counted")));
+        played
+    })
+}
+
+pub(super) fn late_attempt(seed: u64) -> Played {
+    play(seed, never_quiescent(), async |stage| {
+        let (mut played, pk) = (Played::default(), stage.pk(1, true));
+        let leader = stage.settled("key 0").await.leader;
+        let (through, wires) = (stage.others(leader)[0], stage.cluster.wires.clone());
+        // From now on it knows who leads.
+        stage.put_next(through, "key 0", WRITE_MAX).await;
+        wires.set_weather(Weather { late_per_mille: 1_000, loss_per_mille: 0, ..Weather::default() });
+        wires.cut(through, leader);
+        let mending = async {
+            sleep(Duration::from_millis(50)).await;
+            wires.mend(through, leader);
+        };
+        let (answer, ()) = tokio::join!(stage.put_if_there(through, &pk), mending);
+        // Now the condition holds, and the first attempt arrives.
+        if answer.is_some_and(|answer| is_condition_refused(&answer)) && stage.put_next(leader, &pk, WRITE_MAX).await {
+            wires.mend_all();
+            sleep(WRITE_MAX).await;
+            played.note(unequal("after a refused write", stage.read(leader, &pk, AMPLE).await, Some(stage.last())));
+        }
         played
     })
 }

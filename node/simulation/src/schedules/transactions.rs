@@ -2,7 +2,8 @@
 
 use super::{
     Played,
-    stage::{HOLDERS, Leadership, Stage, WRITE_MAX, never_quiescent, number_in, play},
+    asking::{done, unequal},
+    stage::{AMPLE, HOLDERS, Leadership, Stage, WRITE_MAX, never_quiescent, number_in, play},
 };
 use crate::{client::NODE_WAIT, network::Moment};
 use parking_lot::Mutex;
@@ -180,6 +181,41 @@ async fn abandon(stage: &mut Stage, [first, second]: [&str; 2], dies_with_leader
     let half =
         (read != before).then(|| format!("of a transaction that was not decided {read} is left, and not {before}"));
     played.note(broken.or(half));
+}
+
+/// The second item's partition loses its majority when it has prepared, and stays without one while many attempts to finish the
+/// transaction fail. The swarm's faults are too short for a second attempt.
+pub(super) fn long_after_commit(seed: u64) -> Played {
+    const WRITTEN: u32 = 1_000_000;
+    play(seed, never_quiescent(), async |stage| {
+        let (mut played, pks, victims) =
+            (Played::default(), [stage.pk(0, true), stage.pk(0, false)], [NodeId(3), NodeId(5)]);
+        stage.grow_to_five().await;
+        stage.move_to(&pks[1], [3, 4, 5]).await;
+        let mut leader = stage.settled(&pks[1]).await.leader;
+        // The coordinator's commands have to be messages.
+        while leader == COORDINATOR {
+            let successor = stage.cluster.node(victims[0]).expect("it runs");
+            successor.hand_over(stage.partition_of(&pks[1]), leader, victims[0]).await;
+            leader = stage.settled(&pks[1]).await.leader;
+        }
+        for pk in &pks {
+            stage.put_next(COORDINATOR, pk, WRITE_MAX).await;
+        }
+        kill_when_prepared(stage, leader, victims.into());
+        let transaction = Stage::put_all(&[&pks[0], &pks[1]], WRITTEN);
+        stage.ask(COORDINATOR, Operation::TransactWriteItems, transaction, AMPLE).await;
+        tokio::time::sleep(AMPLE).await;
+        if stage.read(COORDINATOR, &pks[0], NODE_WAIT).await != Some(WRITTEN) {
+            return played;
+        }
+        for victim in victims {
+            stage.bring_back(victim, &mut played).await;
+        }
+        let second = number_in((200, done(stage, Operation::GetItem, Stage::get(&pks[1])).await));
+        played.note(unequal("the second item of a transaction that has changed the first", second, Some(WRITTEN)));
+        played
+    })
 }
 
 /// Whether they were killed: as soon as the coordinator has heard that the leader has prepared.

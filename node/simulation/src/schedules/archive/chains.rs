@@ -10,6 +10,7 @@ use crate::{
 };
 use serde_json::json;
 use stator_api::Operation as Api;
+use stator_archive::Folder;
 use stator_backups::Settings;
 use stator_catalog::archive::{ArchiveChange, BackupState, ChainState, DAY_MS};
 use stator_workloads::{
@@ -171,5 +172,27 @@ pub(in crate::schedules) fn scheduled_backups(seed: u64) -> Played {
         ensure((1..=3).contains(&whole(story).len()), || format!("the schedule keeps {:?}", whole(story)))?;
         schedule(story, None).await?;
         story.until("the end of all", |story| story.catalog().archive.backups.is_empty()).await
+    })
+}
+
+/// A chain is to end while the store takes none of its segments. Its last changes are stored before it is let go.
+pub(in crate::schedules) fn ending_while_away(seed: u64) -> Played {
+    tell(seed, Settings { chain_segments_max: 12, ..small() }, async |story| {
+        story.recover().await?;
+        // The next chain waits for its manifest, and the first goes on meanwhile.
+        story.stores.trouble(|call| call.key.ends_with("/chain.json").then_some(Trouble::Stalled));
+        while story.chains().len() < 2 {
+            story.write(1).await?;
+        }
+        let folder = Folder::from(&*story.chains()[0]).data();
+        story.stores.heal();
+        story.stores.trouble(move |call| (call.is_write && call.key.starts_with(&folder)).then_some(Trouble::Away));
+        sleep(Duration::from_secs(10)).await;
+        let first = story.chains()[0].clone();
+        ensure(first.until_ms().is_none(), || {
+            format!("a chain has ended whose last changes are not stored: {first:?}")
+        })?;
+        story.stores.heal();
+        story.until("the end of the first chain", |story| story.chains()[0].until_ms().is_some()).await
     })
 }

@@ -68,6 +68,14 @@ impl Story<'_> {
         (name, json!({"ImportArn": begun["ImportTableDescription"]["ImportArn"]}))
     }
 
+    /// Waits for a checkpoint of the import behind so many objects.
+    async fn has_imported(&self, objects: usize) -> Told {
+        let is_so = |story: &Story<'_>| {
+            story.catalog().imports.in_progress().any(|import| import.progress.objects.len() >= objects)
+        };
+        self.until("a checkpoint", is_so).await
+    }
+
     /// Waits for a job's end, and looks whether its description has these members.
     async fn ends(&self, (describe, job): (Api, Json), expected: Json) -> Told<Json> {
         let told = |answer: &Json| answer.as_object().and_then(|all| all.values().next().cloned()).unwrap_or_default();
@@ -125,18 +133,18 @@ pub(crate) fn dying_importer(seed: u64) -> Played {
     tell(seed, small(), async |story| {
         let expected = story.fill_bucket("pk,of\n", ",no key", |key, object| format!("in {key},{object}")).await;
         story.slow_disks();
-        for step in 0..3 {
+        // At once, behind the first checkpoint, and later.
+        for objects in [0, 1, OBJECTS as usize / 2] {
             let (name, import) = story.begin_import(csv_in(BUCKET)).await;
-            story.lose_controller(Duration::from_millis(2_000 * step + seed % 1_000)).await?;
+            story.has_imported(objects).await?;
+            story.lose_controller(Duration::from_millis(seed * 97 % 500)).await?;
             let counts = json!({"FailureCode": "ItemValidationError", "ImportedItemCount": OBJECTS * RECORDS, "ErrorCount": OBJECTS});
             story.ends((Api::DescribeImport, import), counts).await?;
             story.holds(&name, &[&expected]).await?;
         }
         // The next attempt finds other objects than the checkpoint counts by.
         let (changed, import) = story.begin_import(csv_in(BUCKET)).await;
-        let has_begun =
-            |story: &Story<'_>| story.catalog().imports.in_progress().any(|import| import.progress.number > 0);
-        story.until("a checkpoint", has_begun).await?;
+        story.has_imported(1).await?;
         story.stores.buckets.make(BUCKET).put("in/0", "pk\nnew\n".into()).await.expect("memory takes it");
         story.lose_controller(Duration::ZERO).await?;
         story.ends((Api::DescribeImport, import), json!({"FailureCode": "S3PreconditionFailed"})).await?;
