@@ -197,6 +197,8 @@ schedules! {
     DYING_IMPORTER = "dying-importer", archive::dying_importer;
     /// The node that does bulk puts dies; they are cancelled; their reports cannot be stored.
     DYING_BULK_PUTS = "dying-bulk-puts", archive::dying_bulk_puts;
+    /// A bucket fails in each way for half a minute, while a table is exported to it and imported again.
+    FAILING_BUCKET = "failing-bucket", archive::failing_bucket;
     /// A trigger's leader loses its power shortly after a call, on a table with little load: no record comes twice.
     QUIET_CRASH = "quiet-crash", triggers::quiet_crash;
     /// Functions fail for good, and the leader dies while their destinations are told.

@@ -1,4 +1,4 @@
-//! The object stores of a simulated cluster: its archive, whose calls take time and go wrong, and clients' buckets.
+//! The object stores of a simulated cluster: its archive and clients' buckets, whose calls take time and go wrong.
 //!
 //! A call is carried out by the store, not by the node: a write that is on its way lands even if its caller has died.
 
@@ -9,7 +9,7 @@ use prometheus_client::registry::Registry;
 use stator_archive::Keyring;
 use stator_backups::{Archive, ArchiveParts, Settings};
 use stator_cluster::Node;
-use stator_environment::{BoxFuture, Object, ObjectCall, ObjectError, Objects};
+use stator_environment::{BoxFuture, Bucket, Buckets, Object, ObjectCall, ObjectError, Objects};
 use stator_item::NodeId;
 use stator_objects::{MemoryBuckets, MemoryObjects};
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
@@ -41,7 +41,7 @@ impl Trouble {
     pub const ALL: [Trouble; 4] = [Trouble::Away, Trouble::Flaky, Trouble::Stalled, Trouble::Late];
 }
 
-/// A call of the archive, as a rule sees it.
+/// A call of a store, as a rule sees it.
 pub struct Call<'a> {
     pub node: NodeId,
     pub is_write: bool,
@@ -103,7 +103,7 @@ impl Stores {
         Arc::new(Stores { world, archive, buckets, setup, rule, healings, unlisted })
     }
 
-    /// From now on the rule says what goes wrong with each call of the archive.
+    /// From now on the rule says what goes wrong with each call.
     pub fn trouble(&self, rule: impl FnMut(&Call<'_>) -> Option<Trouble> + Send + 'static) {
         *self.rule.lock() = Some(Box::new(rule));
     }
@@ -123,22 +123,31 @@ impl Stores {
     /// A node's way to them.
     pub(crate) fn open(self: &Arc<Stores>, id: NodeId, node: &Arc<Node>) -> Arc<Archive> {
         let ArchiveSetup { settings, is_encrypted } = self.setup.lock().clone();
+        let way = Arc::new(Way { stores: self.clone(), node: id, objects: self.archive.clone() });
         let parts = ArchiveParts {
-            objects: Arc::new(Way { stores: self.clone(), node: id }),
+            objects: way.clone(),
             is_default: false,
             keys: if is_encrypted { Keyring::new(&[[7; 32].into()]) } else { Keyring::default() },
             others: Arc::new(|place| Err(ObjectError::NoSuchBucket(format!("there is no archive at {place}")))),
-            buckets: self.buckets.clone(),
+            buckets: way,
             settings,
         };
         Archive::new(node, parts, &mut Registry::default())
     }
 }
 
-/// The archive as one node reaches it.
+/// A store as one node reaches it.
+#[derive(Clone)]
 struct Way {
     stores: Arc<Stores>,
     node: NodeId,
+    objects: Arc<dyn Objects>,
+}
+
+impl Buckets for Way {
+    fn open(&self, bucket: &Bucket) -> Result<Arc<dyn Objects>, ObjectError> {
+        Ok(Arc::new(Way { stores: self.stores.clone(), node: self.node, objects: self.stores.buckets.open(bucket)? }))
+    }
 }
 
 /// What the store does for a call with its key.
@@ -148,7 +157,7 @@ impl Way {
     async fn call<T: Send + 'static>(
         &self,
         (verb, key): (&'static str, &str),
-        effect: impl FnOnce(Arc<Stores>, String) -> Effect<T>,
+        effect: impl FnOnce(Way, String) -> Effect<T>,
     ) -> Result<T, ObjectError> {
         let (stores, world, node) = (&self.stores, self.stores.world.clone(), self.node);
         let call = Call { node, is_write: !matches!(verb, "get" | "list"), key };
@@ -170,7 +179,7 @@ impl Way {
             return failed();
         }
         let (mut healings, effect, key) =
-            (stores.healings.subscribe(), effect(stores.clone(), key.to_owned()), key.to_owned());
+            (stores.healings.subscribe(), effect(self.clone(), key.to_owned()), key.to_owned());
         let carried_out = tokio::spawn(async move {
             if trouble == Some(Trouble::Stalled) {
                 // An error says that the run is over.
@@ -189,43 +198,41 @@ impl Way {
 
 impl Objects for Way {
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, String> {
-        Box::pin(self.call(("put", key), |stores, key| {
+        Box::pin(self.call(("put", key), |way, key| {
             Box::pin(async move {
-                stores.unlisted.lock().insert(key.clone());
-                stores.archive.put(&key, bytes).await
+                way.stores.unlisted.lock().insert(key.clone());
+                way.objects.put(&key, bytes).await
             })
         }))
     }
 
     fn create<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, ()> {
-        Box::pin(
-            self.call(("create", key), |stores, key| Box::pin(async move { stores.archive.create(&key, bytes).await })),
-        )
+        Box::pin(self.call(("create", key), |way, key| Box::pin(async move { way.objects.create(&key, bytes).await })))
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>, etag: Option<&'a str>) -> ObjectCall<'a, Bytes> {
         let etag = etag.map(str::to_owned);
-        Box::pin(self.call(("get", key), |stores, key| {
-            Box::pin(async move { stores.archive.get(&key, range, etag.as_deref()).await })
+        Box::pin(self.call(("get", key), |way, key| {
+            Box::pin(async move { way.objects.get(&key, range, etag.as_deref()).await })
         }))
     }
 
     fn list<'a>(&'a self, prefix: &'a str, after: Option<&'a str>) -> ObjectCall<'a, Vec<Object>> {
         let after = after.map(str::to_owned);
-        Box::pin(self.call(("list", prefix), |stores, prefix| {
+        Box::pin(self.call(("list", prefix), |way, prefix| {
             Box::pin(async move {
-                let page = stores.archive.list(&prefix, after.as_deref()).await?;
-                stores.unlisted.lock().retain(|key| !page.iter().any(|object| object.key == *key));
+                let page = way.objects.list(&prefix, after.as_deref()).await?;
+                way.stores.unlisted.lock().retain(|key| !page.iter().any(|object| object.key == *key));
                 Ok(page)
             })
         }))
     }
 
     fn delete<'a>(&'a self, key: &'a str) -> ObjectCall<'a, ()> {
-        Box::pin(self.call(("delete", key), |stores, key| Box::pin(async move { stores.archive.delete(&key).await })))
+        Box::pin(self.call(("delete", key), |way, key| Box::pin(async move { way.objects.delete(&key).await })))
     }
 
     fn location(&self) -> String {
-        self.stores.archive.location()
+        self.objects.location()
     }
 }

@@ -5,7 +5,7 @@ mod files;
 mod story;
 
 pub(super) use chains::{ending_while_away, quota, restore_at_roll_over, retention, roll_over, scheduled_backups};
-pub(super) use files::{dying_bulk_puts, dying_exporter, dying_importer};
+pub(super) use files::{dying_bulk_puts, dying_exporter, dying_importer, failing_bucket};
 
 use super::{
     Played,

@@ -1,10 +1,13 @@
-//! Exports, imports and bulk puts, while the node that does them dies.
+//! Exports, imports and bulk puts, while the node that does them dies or the store fails.
 
 use super::story::{Items, KEYS, Story, Told, ensure, small, tell};
-use crate::schedules::{
-    Played,
-    asking::{attributes, becomes, done, keys, with},
-    stage::{HOLDERS, Stage},
+use crate::{
+    schedules::{
+        Played,
+        asking::{attributes, becomes, done, keys, with},
+        stage::{HOLDERS, Stage},
+    },
+    stores::Trouble,
 };
 use serde_json::{Value as Json, json};
 use stator_api::Operation as Api;
@@ -90,6 +93,19 @@ impl Story<'_> {
         json!({"ExportArn": done(self.stage, Api::ExportTableToPointInTime, export).await["ExportDescription"]["ExportArn"]})
     }
 
+    async fn has_exported(&self, export: Json, expected: &Items) -> Told {
+        let whole = json!({"ExportStatus": "COMPLETED", "ItemCount": expected.len()});
+        let ended = self.ends((Api::DescribeExport, export), whole).await?;
+        // What it holds shows when it is imported.
+        let data = ended["ExportManifest"].as_str().unwrap_or_default().replace("manifest-summary.json", "data/");
+        let source = json!({
+            "InputFormat": "DYNAMODB_JSON", "InputCompressionType": "GZIP", "S3BucketSource": {"S3Bucket": BUCKET, "S3KeyPrefix": data},
+        });
+        let (name, import) = self.begin_import(source).await;
+        self.ends((Api::DescribeImport, import), json!({"ImportStatus": "COMPLETED"})).await?;
+        self.holds(&name, &[expected]).await
+    }
+
     async fn begin_puts(&self, output: &str) -> Json {
         let puts = json!({
             "TableName": Stage::TABLE, "MaxWriteRequestUnits": 1_024, "ClientToken": self.token(),
@@ -113,16 +129,7 @@ pub(crate) fn dying_exporter(seed: u64) -> Played {
             let (export, expected) = (story.begin_export(BUCKET).await, story.items.clone());
             story.lose_controller(Duration::from_millis(40 * step + seed % 40)).await?;
             story.write(KEYS / 2).await?;
-            let whole = json!({"ExportStatus": "COMPLETED", "ItemCount": expected.len()});
-            let ended = story.ends((Api::DescribeExport, export), whole).await?;
-            // What it holds shows when it is imported.
-            let data = ended["ExportManifest"].as_str().unwrap_or_default().replace("manifest-summary.json", "data/");
-            let source = json!({
-                "InputFormat": "DYNAMODB_JSON", "InputCompressionType": "GZIP", "S3BucketSource": {"S3Bucket": BUCKET, "S3KeyPrefix": data},
-            });
-            let (name, import) = story.begin_import(source).await;
-            story.ends((Api::DescribeImport, import), json!({"ImportStatus": "COMPLETED"})).await?;
-            story.holds(&name, &[&expected]).await?;
+            story.has_exported(export, &expected).await?;
         }
         let export = story.begin_export("missing").await;
         story.ends((Api::DescribeExport, export), json!({"FailureCode": "S3NoSuchBucket"})).await.map(drop)
@@ -163,8 +170,9 @@ pub(crate) fn dying_bulk_puts(seed: u64) -> Played {
         };
         let items = story.fill_bucket("", invalid, line).await;
         story.items.extend(items);
+        story.stores.buckets.make(BUCKET).put("in/unreadable", "{]".into()).await.expect("memory takes it");
         story.slow_disks();
-        let counts = json!({"ProcessedItemCount": OBJECTS * (RECORDS + 2), "FailedItemCount": OBJECTS});
+        let counts = json!({"ProcessedItemCount": OBJECTS * (RECORDS + 2) + 1, "FailedItemCount": OBJECTS + 1});
         for step in 0..3 {
             let puts = story.begin_puts(BUCKET).await;
             story.lose_controller(Duration::from_millis(2_000 * step + seed % 1_000)).await?;
@@ -184,5 +192,27 @@ pub(crate) fn dying_bulk_puts(seed: u64) -> Played {
             .ends((Api::DescribeBulkOperation, puts), with(counts, json!({"FailureCode": "S3NoSuchBucket"})))
             .await
             .map(drop)
+    })
+}
+
+/// Requests fail, have their effect unheard, or have it seconds after they have failed.
+pub(crate) fn failing_bucket(seed: u64) -> Played {
+    tell(seed, small(), async |story| {
+        story.stores.buckets.make(BUCKET);
+        story.recover().await?;
+        for trouble in Trouble::ALL {
+            let until = tokio::time::Instant::now() + Duration::from_secs(30);
+            story.stores.trouble(move |call| {
+                // Reads go on failing now and then, so that the import has its trouble, too.
+                let trouble = if call.is_write { trouble } else { Trouble::Flaky };
+                let is_met = !call.is_write || tokio::time::Instant::now() < until;
+                (is_met && call.key.starts_with("AWSDynamoDB/")).then_some(trouble)
+            });
+            let (export, expected) = (story.begin_export(BUCKET).await, story.items.clone());
+            story.write(KEYS / 2).await?;
+            story.has_exported(export, &expected).await?;
+            story.stores.heal();
+        }
+        Ok(())
     })
 }
