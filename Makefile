@@ -37,7 +37,7 @@ soak: ## Seeds of the simulation for hours, optimised; soak/ gets the record, an
 	cargo build --quiet --profile soak -p stator-simulation
 	MIMALLOC_PURGE_DELAY=-1 $(CARGO_TARGET_DIR)/soak/stator-sim --soak soak --first $(FIRST) --seeds $(SEEDS) --seconds 15 $(ARGS)
 
-reach: packages ## Which lines the simulation comes to; fails below the floors of node/simulation/reach.toml. ARGS="--seeds 1000" runs other seeds.
+reach: packages ## The simulation's seeds, schedules and scenarios, and which lines they come to; fails below the floors of node/simulation/reach.toml. ARGS="--seeds 1000" runs other seeds.
 	python3 tests/python/reach.py --seeds="$(if $(ARGS),--seconds 15 $(ARGS),$(CI_SEEDS))"
 
 mutate: BASE ?= main
@@ -47,12 +47,12 @@ mutate: packages ## Mistakes by machine in what has changed since BASE, or SAMPL
 		$(if $(SAMPLE),--sample $(SAMPLE)) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY)) \
 		$(if $(SIMULATION),--simulation=--schedules --simulation="$(SIMULATION)")
 
-test: packages trim check test-rust test-mutants test-python test-clients ## Everything that CI runs.
+test: packages trim check test-rust reach test-mutants test-python test-clients ## Everything that CI runs.
 
 check: ## Form: formatting, lints, documentation, licences, known vulnerabilities.
 	cargo fmt --all --check
 	cargo fmt --manifest-path examples/orders/rust/Cargo.toml --check
-	cargo clippy --workspace --all-targets --quiet -- -D warnings
+	cargo clippy --workspace --all-targets --test simulated --quiet -- -D warnings
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --quiet
 	@if ! command -v cargo-deny >/dev/null; then echo "skipped: cargo deny (not installed)"; else \
 		cargo deny --log-level error check licenses bans sources || exit 1; \
@@ -62,22 +62,20 @@ check: ## Form: formatting, lints, documentation, licences, known vulnerabilitie
 counts: ## The largest files, functions and types of the node: what to divide next.
 	@python3 tests/python/counts.py
 
-test-rust: ## Unit, property and process tests, then seeds of the simulation: mixed ones, and some of each workload alone.
-	cargo build --workspace --bins --quiet
+test-rust: ## Unit, property and process tests.
+	cargo build --bin stator --bin stator-chaos --quiet
 	venv=$$(setup/python) && STATOR_AWSLAMBDARIC_PYTHON=$$venv/bin/python cargo test --workspace --quiet
-	$(CARGO_TARGET_DIR)/debug/stator-sim $(CI_SEEDS)
 
 test-mutants: ## Has the product make one mistake after the other in the simulation: each must be caught.
-	cargo build --workspace --bins --quiet
-	$(CARGO_TARGET_DIR)/debug/stator-sim --mutants
+	python3 tests/python/reach.py --mutants
 
 test-python: ## boto3 and the AWS CLI against one node and three.
-	cargo build --workspace --bins --quiet
+	cargo build --bin stator --bin stator-chaos --quiet
 	cargo build --manifest-path examples/orders/rust/Cargo.toml --locked --quiet
 	venv=$$(setup/python) && STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator $$venv/bin/pytest $(PYTEST) tests/python
 
 test-clients: ## Other people's clients, unmodified, from PyPI and npm, against one node and three.
-	cargo build --workspace --bins --quiet
+	cargo build --bin stator --bin stator-chaos --quiet
 	venv=$$(setup/python clients) && modules=$$(setup/node $$venv) && dax=$$(setup/python dax-1) && \
 		STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator STATOR_NODE=$$venv/bin/node STATOR_NODE_MODULES=$$modules STATOR_DAX_1=$$dax \
 		$$venv/bin/pytest $(PYTEST) tests/clients
@@ -115,7 +113,7 @@ build-packages:
 fix: ## Formats, and mends what clippy can mend.
 	cargo fmt --all
 	cargo fmt --manifest-path examples/orders/rust/Cargo.toml
-	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged --quiet
+	cargo clippy --workspace --all-targets --test simulated --fix --allow-dirty --allow-staged --quiet
 
 release package image: FEATURES ?= wasm,parquet
 release: build-packages ## The optimised binary, with WebAssembly.

@@ -24,26 +24,32 @@ WORST = 15
 
 
 def llvm(name):
-    """The compiler's own, as the format of profiles changes with LLVM's version; else one that is installed."""
+    """The compiler's own, as the format of profiles changes with LLVM's version. `None`: it cannot be had."""
     folder = Path(subprocess.check_output(["rustc", "--print", "target-libdir"], text=True).strip()).parent / "bin"
     if not (folder / name).exists() and shutil.which("rustup"):
         subprocess.run(["rustup", "component", "add", "llvm-tools"], check=False)
-    return shutil.which(name, path=f"{folder}:{os.environ['PATH']}") or sys.exit(f"Please install {name} of the LLVM that `rustc -vV` names.")
+    return shutil.which(name, path=folder)
 
 
 def build():
     """Copies of stator-sim and of the simulation's tests: the next build of either takes its place."""
-    command = ["cargo", "test", "--no-run", "--test=simulated", "--message-format=json-render-diagnostics"]
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    command = ["cargo", "test", "--quiet", "--no-run", "--test=simulated", "--message-format=json-render-diagnostics"]
     wrapper = {"RUSTC_WORKSPACE_WRAPPER": str(ROOT / "setup/rustc-with-coverage"), "LLVM_PROFILE_FILE": os.devnull}
     for line in subprocess.check_output(command, cwd=ROOT, env=os.environ | wrapper, text=True).splitlines():
         if (made := json.loads(line)).get("executable"):
             shutil.copy(made["executable"], FOLDER / made["target"]["name"])
 
 
-def run(name, program, arguments):
-    environment = os.environ | {"LLVM_PROFILE_FILE": str(FOLDER / f"{name}.profraw")}
-    if subprocess.run([FOLDER / program, *arguments], cwd=ROOT / "node/simulation", env=environment, check=False).returncode:
-        sys.exit(f"The {name} failed.")
+def run(**commands):
+    """Side by side, as the schedules keep only one core busy. Each leaves a profile of its name."""
+    running = {}
+    for name, (program, *arguments) in commands.items():
+        # Memory that is kept for the next seed saves a tenth of the time.
+        environment = os.environ | {"LLVM_PROFILE_FILE": str(FOLDER / f"{name}.profraw"), "MIMALLOC_PURGE_DELAY": "-1"}
+        running[name] = subprocess.Popen([FOLDER / program, *arguments], cwd=ROOT / "node/simulation", env=environment)
+    if failed := [name for name, process in running.items() if process.wait()]:
+        sys.exit(f"The {' and the '.join(failed)} failed.")
 
 
 def lines_of(profiles, crates):
@@ -124,13 +130,16 @@ def report(listed):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", help="the arguments of stator-sim; without them the last runs are counted again")
-    seeds = parser.parse_args().seeds
-    if seeds:
-        shutil.rmtree(FOLDER, ignore_errors=True)
-        FOLDER.mkdir(parents=True)
+    parser.add_argument("--mutants", action="store_true", help="hunts the mutants instead, with the same build")
+    arguments = parser.parse_args()
+    if arguments.mutants:
         build()
-        run("seeds", "stator-sim", shlex.split(seeds))
-        run("schedules", "simulated", ["--quiet"])
+        return run(mutants=["stator-sim", "--mutants"])
+    if arguments.seeds:
+        build()
+        run(seeds=["stator-sim", *shlex.split(arguments.seeds)], schedules=["simulated", "--quiet"])
+    if not (llvm("llvm-profdata") and llvm("llvm-cov")):
+        return print("skipped: counting the lines that were reached (rustup's llvm-tools are not installed)")
     sys.exit("\n".join(report(tomllib.loads((ROOT / LIST).read_text()))) or None)
 
 
