@@ -146,6 +146,6 @@ fn vary(dice: &mut Dice, settings: &AllSettings) -> AllSettings {
     varied.consumers.streams_look_every = dice.between(Duration::from_millis(50), Duration::from_secs(1));
     varied.consumers.shard_open_for = dice.between(Duration::from_millis(500), Duration::from_secs(5));
     varied.consumers.expiries_look_every = dice.between(Duration::from_millis(20), Duration::from_millis(500));
-    varied.consensus.check().expect("a node would start with what a seed chooses");
+    assert_eq!(varied.consensus.check(), settings.consensus.check(), "a seed chooses what no node would start with");
     varied
 }
