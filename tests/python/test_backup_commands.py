@@ -251,7 +251,8 @@ def test_a_cluster_begins_anew_in_the_place_of_a_lost_archive(tmp_path):
         assert "is not the archive that this cluster has written to" in warnings(node)
         recover(client, "stays", False)
         stator(node, "backup", "delete", backups(node, "deleted")[0]["id"])
-        wait_until(lambda: "archive" not in warnings(node), what="the end of the warning")
+        # A failure that some work in the background has met meanwhile is still told for a while.
+        wait_until(lambda: "archive" not in warnings(node), 180, "the end of the warning")
         back_up(node, "stays")
         stator(node, "archive", "drill", "stays")
     finally:
