@@ -276,6 +276,18 @@ def test_alternator_client_finds_all_nodes_and_outlives_the_one_that_it_was_give
         writer.outlives(HOSTS[0])
 
 
+def test_alternator_client_stays_in_the_zone_that_it_is_given(machines):
+    (scope,) = re.findall(r"`(routing_scope=.*?)`", PAGE.read_text())
+    program = re.sub(r"seed_hosts=\[.*\]", f"seed_hosts={HOSTS[:1]}, {scope}", ALTERNATOR).replace("8000", str(machines.port))
+    names = f"from alternator import RackScope\nREGION, ZONE = {REGION!r}, {ZONES[2]!r}\n"
+    before = {host: machines.writes(host) for host in HOSTS}
+    with Writer(machines, "alternator-zone", in_python(names + program)) as writer:
+        writer.goes_on()
+        wait_until(lambda: machines.writes(HOSTS[2]) > before[HOSTS[2]] + 30, SECONDS_MAX, "writes in the zone")
+    # The seed may get the first ones. This node is neither a seed nor in the zone.
+    assert machines.writes(HOSTS[1]) == before[HOSTS[1]]
+
+
 def test_localnodes_lists_the_living_nodes_by_zone_and_region(machines):
     first, second, third = HOSTS
     machines.lists(first, HOSTS, f"?dc={REGION}")
