@@ -7,6 +7,8 @@ use crate::{
 
 /// Reads of one shard, or pages of a list of shards, one after the other, at most.
 const READS_MAX: usize = 10_000;
+/// The largest limit of GetRecords.
+const LIMIT_MAX: u32 = 1_000;
 
 pub(crate) struct Reader {
     table: String,
@@ -80,10 +82,13 @@ impl Reader {
                 Answer::Iterator(iterator) => iterator,
                 other => return Err(Failure::Unknown(format!("an iterator was expected, not {other:?}"))),
             };
+        // Records that are not shown count for the limit, so a short page may be empty before the end.
+        let mut was_empty = false;
         for _ in 0..reads_max {
-            let limit = 1 + session.below(20) as u32;
+            let limit = if was_empty { LIMIT_MAX } else { 1 + session.below(20) as u32 };
             match session.call(Operation::Records { table: self.table.clone(), iterator, limit }).await? {
-                Answer::Records { records, next: Some(next) } if !records.is_empty() => {
+                Answer::Records { records, next: Some(next) } if !(was_empty && records.is_empty()) => {
+                    was_empty = records.is_empty();
                     found.extend(records);
                     iterator = next;
                 }
