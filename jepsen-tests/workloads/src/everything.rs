@@ -190,6 +190,10 @@ impl Workload for Everything {
         })
     }
 
+    fn global_table(&self) -> Option<String> {
+        self.tables().into_iter().next().map(|(name, _)| name)
+    }
+
     fn remote_write(&self, session: &Session) -> Option<Operation> {
         Some(self.blind_write(session))
     }

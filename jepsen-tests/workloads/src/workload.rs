@@ -53,7 +53,12 @@ pub trait Workload: Send + Sync {
     /// One turn of one client: an operation, or a few that belong together. Failures are in the history.
     fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()>;
 
-    /// A write for a client of another region, if the first table can have a replica there. Its outcome is [`Failure::remote`].
+    /// The table that may have a replica in another region.
+    fn global_table(&self) -> Option<String> {
+        None
+    }
+
+    /// A write to that table, for a client of the other region. Its outcome is [`Failure::remote`].
     fn remote_write(&self, _: &Session) -> Option<Operation> {
         None
     }

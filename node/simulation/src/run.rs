@@ -115,8 +115,6 @@ const LAST_READER: u64 = SESSIONS_MAX - 1;
 
 /// Whose session writes in another region.
 const REMOTE_WRITER: u64 = SESSIONS_MAX - 2;
-/// The workload whose first table may have a replica there.
-const GLOBAL: &str = "everything";
 
 /// A workload with its history.
 struct Running {
@@ -149,8 +147,9 @@ async fn unfold(seed: u64, settings: &RunSettings) -> Outcome {
     let mut neighbour = None;
     let lived = async {
         prepare(&cluster, &mix, &workloads).await?;
-        if let Some(running) = workloads.iter().find(|running| mix.has_neighbour && running.workload.name() == GLOBAL) {
-            let (table, _) = running.workload.tables().remove(0);
+        if let Some(table) = workloads.iter().find_map(|running| running.workload.global_table())
+            && mix.has_neighbour
+        {
             neighbour = Some(Neighbour::beside(&cluster, table, mix.cluster.clone()).await?);
         }
         live(&cluster, &mix, &workloads, neighbour.as_ref()).await?;
@@ -235,7 +234,7 @@ async fn live(
         broken
     };
     let there = async {
-        let global = workloads.iter().enumerate().find(|(_, running)| running.workload.name() == GLOBAL);
+        let global = workloads.iter().enumerate().find(|(_, running)| running.workload.global_table().is_some());
         let Some((neighbour, (at, running))) = neighbour.zip(global) else { return Ok(()) };
         neighbour.work(&*running.workload, session(cluster, running, at, REMOTE_WRITER), &over).await
     };

@@ -43,7 +43,7 @@ pub struct Mix {
     pub favours_returners: bool,
     /// Whether all partitions get other leaders in the end, and everything is read once more.
     pub hands_round: bool,
-    /// Whether the first table of `everything`, if that runs, gets a replica in another region.
+    /// Whether a workload's global table, if one has any, gets a replica in another region.
     pub has_neighbour: bool,
     /// `None`: no workload uses the archive.
     pub archive: Option<ArchiveSetup>,

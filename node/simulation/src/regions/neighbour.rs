@@ -31,6 +31,8 @@ const HERE: usize = 0;
 const THERE: usize = 1;
 /// Between two things that happen there, at most. Each write makes the search for an order harder, so there are few.
 const PAUSE_MOST: Duration = Duration::from_millis(1_500);
+/// Of a scan. A workload's table has fewer items.
+const PAGES_MAX: usize = 1_000;
 
 pub struct Neighbour {
     regions: Regions,
@@ -112,7 +114,7 @@ impl Neighbour {
 
     async fn items(&self, region: usize) -> Result<BTreeSet<String>, String> {
         let (mut items, mut scan) = (BTreeSet::new(), json!({"TableName": self.table, "ConsistentRead": true}));
-        loop {
+        for _ in 0..PAGES_MAX {
             let answered = |status: u16, said: &Json| (status == 200).then(|| said.clone());
             let mut page = self.regions.until(region, (Api::Scan, scan.clone()), answered).await?;
             items.extend(page["Items"].as_array().into_iter().flatten().map(Json::to_string));
@@ -121,6 +123,7 @@ impl Neighbour {
                 key => scan["ExclusiveStartKey"] = key,
             }
         }
+        Err(format!("a scan in {} has no end", NAMES[region]))
     }
 
     /// Waits until the rows there are sound: its global indexes follow a little later.
