@@ -49,6 +49,9 @@ pub struct Call<'a> {
     pub key: &'a str,
 }
 
+/// The keys of objects that no listing has shown since they were written.
+type Unlisted = Mutex<BTreeSet<String>>;
+
 type Rule = Box<dyn FnMut(&Call<'_>) -> Option<Trouble> + Send>;
 
 /// What all nodes are given for their archive.
@@ -92,8 +95,8 @@ pub struct Stores {
     pub setup: Mutex<ArchiveSetup>,
     rule: Mutex<Option<Rule>>,
     healings: watch::Sender<()>,
-    /// Objects that no listing has shown since they were written.
-    unlisted: Mutex<BTreeSet<String>>,
+    /// Of the archive.
+    unlisted: Arc<Unlisted>,
 }
 
 impl Stores {
@@ -123,13 +126,14 @@ impl Stores {
     /// A node's way to them.
     pub(crate) fn open(self: &Arc<Stores>, id: NodeId, node: &Arc<Node>) -> Arc<Archive> {
         let ArchiveSetup { settings, is_encrypted } = self.setup.lock().clone();
-        let way = Arc::new(Way { stores: self.clone(), node: id, objects: self.archive.clone() });
+        let way =
+            Way { stores: self.clone(), node: id, objects: self.archive.clone(), unlisted: self.unlisted.clone() };
         let parts = ArchiveParts {
-            objects: way.clone(),
+            objects: Arc::new(way),
             is_default: false,
             keys: if is_encrypted { Keyring::new(&[[7; 32].into()]) } else { Keyring::default() },
             others: Arc::new(|place| Err(ObjectError::NoSuchBucket(format!("there is no archive at {place}")))),
-            buckets: way,
+            buckets: Arc::new(WayToBuckets { stores: self.clone(), node: id }),
             settings,
         };
         Archive::new(node, parts, &mut Registry::default())
@@ -142,11 +146,19 @@ struct Way {
     stores: Arc<Stores>,
     node: NodeId,
     objects: Arc<dyn Objects>,
+    unlisted: Arc<Unlisted>,
 }
 
-impl Buckets for Way {
+/// Clients' buckets as one node reaches them.
+struct WayToBuckets {
+    stores: Arc<Stores>,
+    node: NodeId,
+}
+
+impl Buckets for WayToBuckets {
     fn open(&self, bucket: &Bucket) -> Result<Arc<dyn Objects>, ObjectError> {
-        Ok(Arc::new(Way { stores: self.stores.clone(), node: self.node, objects: self.stores.buckets.open(bucket)? }))
+        let objects = self.stores.buckets.open(bucket)?;
+        Ok(Arc::new(Way { stores: self.stores.clone(), node: self.node, objects, unlisted: Arc::default() }))
     }
 }
 
@@ -200,7 +212,7 @@ impl Objects for Way {
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, String> {
         Box::pin(self.call(("put", key), |way, key| {
             Box::pin(async move {
-                way.stores.unlisted.lock().insert(key.clone());
+                way.unlisted.lock().insert(key.clone());
                 way.objects.put(&key, bytes).await
             })
         }))
@@ -222,7 +234,7 @@ impl Objects for Way {
         Box::pin(self.call(("list", prefix), |way, prefix| {
             Box::pin(async move {
                 let page = way.objects.list(&prefix, after.as_deref()).await?;
-                way.stores.unlisted.lock().retain(|key| !page.iter().any(|object| object.key == *key));
+                way.unlisted.lock().retain(|key| !page.iter().any(|object| object.key == *key));
                 Ok(page)
             })
         }))
