@@ -5,7 +5,7 @@
 //! passes each with every seed; `mutants.rs` says which mistakes each shows.
 
 mod archive;
-mod asking;
+pub(crate) mod asking;
 mod caches;
 mod capacity;
 mod catching_up;

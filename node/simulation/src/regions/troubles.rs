@@ -1,7 +1,11 @@
 //! Schedules for regions: troubles after which it is known what every region has to have.
 
 use super::{BEFORE, HOURS_MS, NAMES, Regions, play_with};
-use crate::{faults::heal, replicas::rows_of, schedules::Played};
+use crate::{
+    faults::heal,
+    replicas::rows_of,
+    schedules::{Played, asking::number},
+};
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::{Change, RegionChange};
@@ -14,10 +18,6 @@ use tokio::time::{Instant, sleep};
 const A_WHILE: Duration = Duration::from_secs(15);
 const FIRST: NodeId = NodeId(1);
 const DAY_MS: i64 = 24 * 3_600_000;
-
-fn number(value: usize) -> Json {
-    json!({"N": value.to_string()})
-}
 
 impl Regions {
     /// Asks until the region has done it to the table.

@@ -68,6 +68,15 @@ pub async fn make_table(stage: &mut Stage, table: Json) -> Json {
     described["Table"].take()
 }
 
+/// The same of a table with the key `pk`, whose stream has this view.
+pub async fn make_streamed(stage: &mut Stage, name: &str, view: &str) -> Json {
+    let table = json!({
+        "TableName": name, "KeySchema": keys(&["pk"]), "AttributeDefinitions": attributes(&[("pk", "S")]),
+        "StreamSpecification": {"StreamEnabled": true, "StreamViewType": view},
+    });
+    make_table(stage, table).await
+}
+
 /// What is broken, if these differ.
 pub fn unequal<T: PartialEq + std::fmt::Debug>(what: &str, found: T, expected: T) -> Option<String> {
     (found != expected).then(|| format!("{what}: {found:?}, not {expected:?}"))

@@ -68,7 +68,7 @@ pub(super) fn keys_of_indexes(seed: u64) -> Played {
     play(seed, never_quiescent(), async |stage| {
         let mut played = Played::default();
         make_cities(stage).await;
-        stage.cluster.crash(stage.leadership(stage.partition_of("p")).await.expect("it has just written").leader);
+        stage.crash_leader("p").await;
         let (global, local) = (Some("by-place"), Some("by-state"));
         for (index, condition, filter, cities) in [
             (None, "pk = :p AND begins_with(sk, :ba)", None, &["baden", "bamberg"][..]),
@@ -187,8 +187,7 @@ pub(super) fn late_time_to_live(seed: u64) -> Played {
         let (mut played, count) = (Played::default(), of_table(json!({"Select": "COUNT", "ConsistentRead": true})));
         for (name, left) in [("first", ITEMS / 3), ("second", ITEMS / 6)] {
             change_time_to_live(stage, name, true).await;
-            let leader = stage.leadership(stage.partition_of("0")).await.expect("it has just written").leader;
-            stage.cluster.crash(leader);
+            let leader = stage.crash_leader("0").await;
             stage.bring_back(leader, &mut played).await;
             becomes(stage, Operation::Scan, count.clone(), |page| page["Count"].as_u64() <= Some(left as u64)).await;
             change_time_to_live(stage, name, false).await;

@@ -3,13 +3,12 @@
 
 use super::{
     Played,
-    asking::{number, unequal},
+    asking::{attributes, keys, make_table, number, unequal},
     stage::{AMPLE, HOLDERS, Stage, WRITE_MAX, is_condition_refused, never_quiescent, play},
 };
 use crate::network::Weather;
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
-use stator_catalog::TableStatus;
 use stator_item::NodeId;
 use stator_partition::insights::{List, top};
 use std::time::Duration;
@@ -39,19 +38,13 @@ async fn answered(stage: &Stage, through: NodeId, operation: Operation, body: &J
 
 /// A table whose keys are counted, with a local index that has only keys.
 async fn fill(stage: &mut Stage) {
-    let key = |name, kind| json!({"AttributeName": name, "KeyType": kind});
-    let attribute = |name, kind| json!({"AttributeName": name, "AttributeType": kind});
+    let by_n =
+        json!({"IndexName": "by_n", "KeySchema": keys(&["pk", "n"]), "Projection": {"ProjectionType": "KEYS_ONLY"}});
     let table = json!({
-        "TableName": TABLE, "BillingMode": "PAY_PER_REQUEST", "KeySchema": [key("pk", "HASH"), key("sk", "RANGE")],
-        "AttributeDefinitions": [attribute("pk", "S"), attribute("sk", "N"), attribute("n", "N")],
-        "LocalSecondaryIndexes": [{
-            "IndexName": "by_n", "KeySchema": [key("pk", "HASH"), key("n", "RANGE")], "Projection": {"ProjectionType": "KEYS_ONLY"},
-        }],
+        "TableName": TABLE, "KeySchema": keys(&["pk", "sk"]), "LocalSecondaryIndexes": [by_n],
+        "AttributeDefinitions": attributes(&[("pk", "S"), ("sk", "N"), ("n", "N")]),
     });
-    answered(stage, HOLDERS[0], Operation::CreateTable, &table).await;
-    let is_active = |table: &stator_catalog::TableDescription| table.status == TableStatus::Active;
-    stage.catalog_becomes("the table", |catalog| catalog.table(TABLE).is_some_and(|table| is_active(table))).await;
-    stage.table = stage.cluster.newest_catalog().expect("a node is up").table(TABLE).expect("it was made").id;
+    make_table(stage, table).await;
     let enable = json!({"TableName": TABLE, "ContributorInsightsAction": "ENABLE"});
     answered(stage, HOLDERS[0], Operation::UpdateContributorInsights, &enable).await;
     for sort in SORTS {

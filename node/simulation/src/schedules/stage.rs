@@ -312,6 +312,27 @@ impl Stage {
         leading.map(|(leader, replica)| Leadership { term: replica.term, leader }).max()
     }
 
+    /// Has the leadership handed over until this node has it.
+    pub async fn lead_on(&self, partition: PartitionId, to: NodeId) -> Leadership {
+        let (node, by) = (self.cluster.node(to).expect("it runs"), self.now() + AMPLE);
+        loop {
+            assert!(self.now() < by, "node {to} never leads partition {partition}");
+            match self.leadership(partition).await {
+                Some(now) if now.leader == to => return now,
+                Some(now) => drop(node.hand_over(partition, now.leader, to).await),
+                None => {}
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// The leader of the key's partition, which has just written, loses its power.
+    pub async fn crash_leader(&self, pk: &str) -> NodeId {
+        let leader = self.leadership(self.partition_of(pk)).await.expect("it has just written").leader;
+        self.cluster.crash(leader);
+        leader
+    }
+
     /// Whether the node leads the partition, and its group is quiescent.
     pub async fn is_quiescent(&self, leader: NodeId, partition: PartitionId) -> bool {
         let reports = self.reports(partition).await;

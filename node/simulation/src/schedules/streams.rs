@@ -2,7 +2,7 @@
 
 use super::{
     Played,
-    asking::{attributes, becomes, done, keys, make_table, number, unequal, unrefused, with},
+    asking::{becomes, done, make_streamed, number, unequal, unrefused, with},
     stage::{AMPLE, HOLDERS, Stage, play},
 };
 use serde_json::{Value as Json, json};
@@ -29,12 +29,8 @@ fn one_partition() -> AllSettings {
 }
 
 /// Gives the stream's ARN and its shard, as members of a request.
-async fn make_streamed(stage: &mut Stage, view: &str) -> Json {
-    let table = json!({
-        "TableName": view, "KeySchema": keys(&["pk"]), "AttributeDefinitions": attributes(&[("pk", "S")]),
-        "StreamSpecification": {"StreamEnabled": true, "StreamViewType": view},
-    });
-    let stream = json!({"StreamArn": make_table(stage, table).await["LatestStreamArn"]});
+async fn make_shard(stage: &mut Stage, view: &str) -> Json {
+    let stream = json!({"StreamArn": make_streamed(stage, view, view).await["LatestStreamArn"]});
     let shard = |described: &Json| described["StreamDescription"]["Shards"][0]["ShardId"].clone();
     let described = becomes(stage, Operation::DescribeStream, stream.clone(), |answer| shard(answer).is_string()).await;
     with(stream, json!({"ShardId": shard(&described)}))
@@ -62,7 +58,7 @@ pub(super) fn places_in_a_stream(seed: u64) -> Played {
     play(seed, one_partition(), async |stage| {
         let mut played = Played::default();
         let (view, has_old, has_new) = VIEWS[seed as usize % 3];
-        let shard = make_streamed(stage, view).await;
+        let shard = make_shard(stage, view).await;
         let mut times_ms = Vec::new();
         for v in 0..5 {
             sleep(Duration::from_secs(2)).await;
@@ -71,8 +67,7 @@ pub(super) fn places_in_a_stream(seed: u64) -> Played {
         }
         let latest = iterator(stage, &shard, "LATEST", json!({})).await;
         // Who answers has seen none of these places handed out.
-        let leader = stage.leadership(stage.partition_of("a")).await.expect("it has just written").leader;
-        stage.cluster.crash(leader);
+        stage.crash_leader("a").await;
         put(stage, view, 5).await;
         let all = changes(stage, iterator(stage, &shard, "TRIM_HORIZON", json!({})).await).await;
         let images: Vec<_> =
@@ -101,7 +96,7 @@ pub(super) fn places_in_a_stream(seed: u64) -> Played {
 pub(super) fn waiting_reader(seed: u64) -> Played {
     play(seed, one_partition(), async |stage| {
         let (mut played, (view, ..)) = (Played::default(), VIEWS[3]);
-        make_streamed(stage, view).await;
+        make_shard(stage, view).await;
         // Leaders spread, and a reader is answered at once when its leader goes.
         sleep(Duration::from_secs(10)).await;
         let node = stage.cluster.node(HOLDERS[seed as usize % 3]).expect("it runs");

@@ -192,13 +192,11 @@ pub(super) fn long_after_commit(seed: u64) -> Played {
             (Played::default(), [stage.pk(0, true), stage.pk(0, false)], [NodeId(3), NodeId(5)]);
         stage.grow_to_five().await;
         stage.move_to(&pks[1], [3, 4, 5]).await;
-        let mut leader = stage.settled(&pks[1]).await.leader;
         // The coordinator's commands have to be messages.
-        while leader == COORDINATOR {
-            let successor = stage.cluster.node(victims[0]).expect("it runs");
-            successor.hand_over(stage.partition_of(&pks[1]), leader, victims[0]).await;
-            leader = stage.settled(&pks[1]).await.leader;
+        if stage.settled(&pks[1]).await.leader == COORDINATOR {
+            stage.lead_on(stage.partition_of(&pks[1]), victims[0]).await;
         }
+        let leader = stage.settled(&pks[1]).await.leader;
         for pk in &pks {
             stage.put_next(COORDINATOR, pk, WRITE_MAX).await;
         }

@@ -2,7 +2,7 @@
 
 use super::{
     Played,
-    asking::{attributes, becomes, done, keys, make_table, number, unequal},
+    asking::{becomes, done, make_streamed, number, unequal},
     stage::{AMPLE, HOLDERS, Stage, never_quiescent, play},
 };
 use crate::functions::{BROKEN, SOUND, arn};
@@ -15,14 +15,6 @@ use tokio::time::sleep;
 const TABLE: &str = "streamed";
 /// Between two writes of a table with little load.
 const LULL: Duration = Duration::from_millis(200);
-
-async fn make_streamed(stage: &mut Stage) {
-    let table = json!({
-        "TableName": TABLE, "StreamSpecification": {"StreamEnabled": true, "StreamViewType": "NEW_IMAGE"},
-        "KeySchema": keys(&["pk"]), "AttributeDefinitions": attributes(&[("pk", "S")]),
-    });
-    make_table(stage, table).await;
-}
 
 async fn change(stage: &Stage, change: MappingChange) {
     let node = HOLDERS.into_iter().find_map(|id| stage.cluster.node(id)).expect("a node is up");
@@ -65,7 +57,7 @@ async fn seen(stage: &Stage, function: &str, last: i64) -> Vec<i64> {
 pub(super) fn quiet_crash(seed: u64) -> Played {
     play(seed, never_quiescent(), async |stage| {
         let (mut played, mut next) = (Played::default(), 0);
-        make_streamed(stage).await;
+        make_streamed(stage, TABLE, "NEW_IMAGE").await;
         map(stage, 1, StartingPosition::TrimHorizon, MappingSettings::new(arn(SOUND))).await;
         // After more and more writes, so that no period of saves can fit each time.
         for count in 3..7 {
@@ -73,8 +65,7 @@ pub(super) fn quiet_crash(seed: u64) -> Played {
             next += count;
             seen(stage, SOUND, next - 1).await;
             sleep(LULL).await;
-            let leader = stage.leadership(stage.partition_of("a")).await.expect("it has just written").leader;
-            stage.cluster.crash(leader);
+            let leader = stage.crash_leader("a").await;
             stage.bring_back(leader, &mut played).await;
         }
         write(stage, next..next + 1).await;
@@ -86,7 +77,7 @@ pub(super) fn quiet_crash(seed: u64) -> Played {
 pub(super) fn discarded_records(seed: u64) -> Played {
     play(seed, never_quiescent(), async |stage| {
         let mut played = Played::default();
-        make_streamed(stage).await;
+        make_streamed(stage, TABLE, "NEW_IMAGE").await;
         let destinations = [
             Destination::Table(Stage::TABLE.to_owned()),
             Destination::Function(arn(SOUND)),
@@ -100,8 +91,7 @@ pub(super) fn discarded_records(seed: u64) -> Played {
             map(stage, number, StartingPosition::TrimHorizon, settings).await;
         }
         write(stage, 0..5).await;
-        let leader = stage.leadership(stage.partition_of("a")).await.expect("it has just written").leader;
-        stage.cluster.crash(leader);
+        stage.crash_leader("a").await;
         write(stage, 5..10).await;
         let told = BTreeSet::from_iter(seen(stage, SOUND, 9).await);
         played.note(unequal("the destination was told of", told, (0..10).collect()));
@@ -130,7 +120,7 @@ pub(super) fn discarded_records(seed: u64) -> Played {
 pub(super) fn ends_of_a_trigger(seed: u64) -> Played {
     play(seed, never_quiescent(), async |stage| {
         let (mut played, settings) = (Played::default(), MappingSettings::new(arn(SOUND)));
-        make_streamed(stage).await;
+        make_streamed(stage, TABLE, "NEW_IMAGE").await;
         write(stage, 0..2).await;
         let id = map(stage, 1, StartingPosition::Latest, settings.clone()).await;
         write(stage, 2..4).await;

@@ -181,7 +181,9 @@ pub(in crate::schedules) fn ending_while_away(seed: u64) -> Played {
         story.recover().await?;
         // The next chain waits for its manifest, and the first goes on meanwhile.
         story.stores.trouble(|call| call.key.ends_with("/chain.json").then_some(Trouble::Stalled));
+        let by = story.stage.now() + AMPLE;
         while story.chains().len() < 2 {
+            ensure(story.stage.now() < by, || "a second chain never begins".to_owned())?;
             story.write(1).await?;
         }
         let folder = Folder::from(&*story.chains()[0]).data();
