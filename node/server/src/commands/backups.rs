@@ -17,7 +17,7 @@ use crate::{
 use serde_json::json;
 use stator_proto::backups::{
     Backup, BackupRequest, CreateBackupRequest, ListBackupsReply, ListBackupsRequest, Schedule, ScheduleBackupsRequest,
-    backup::Status, backups_client::BackupsClient,
+    Window, backup::Status, backups_client::BackupsClient,
 };
 use std::time::Duration;
 
@@ -117,26 +117,27 @@ fn list(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) {
     show::table(&heads, backups.iter().map(row).collect());
     let failed = backups.iter().filter(|one| one.status() == Status::Failed);
     let failed = failed.map(|one| format!("backup {} has failed: {}", one.id, one.failure));
-    let windows = windows.iter().map(|one| {
-        // Dates are shown in seconds, and what is shown must lie inside the window.
-        let from_ms = one.earliest_ms.next_multiple_of(1_000);
-        let archived = match one.latest_ms < from_ms {
-            true => "nothing of that is archived yet".to_owned(),
-            false => format!("archived until {}", show::date(one.latest_ms)),
-        };
-        let (table, from, days) = (&one.table, show::date(from_ms), one.days);
-        format!("{table} can be restored to any time from {from} on, for {days} days; {archived}")
-    });
     let schedules = schedules.iter().map(|one| {
         let (every, keep) = (show::duration(one.every_ms), show::duration(one.keep_ms));
         let due =
             if one.late_ms > 0 { format!("; one is due since {}", show::duration(one.late_ms)) } else { String::new() };
         format!("{} is backed up every {every}, and each backup is kept for {keep}{due}", one.table)
     });
-    let lines: Vec<String> = failed.chain(windows).chain(schedules).collect();
+    let lines: Vec<String> = failed.chain(windows.iter().map(window)).chain(schedules).collect();
     if !lines.is_empty() {
         show::line(&format!("\n{}", lines.join("\n")));
     }
+}
+
+fn window(one: &Window) -> String {
+    // Dates are shown in seconds, and what is shown must lie inside the window.
+    let from_ms = one.earliest_ms.next_multiple_of(1_000);
+    let archived = match one.latest_ms < from_ms {
+        true => "nothing of that is archived yet".to_owned(),
+        false => format!("archived until {}", show::date(one.latest_ms)),
+    };
+    let (table, from, days) = (&one.table, show::date(from_ms), one.days);
+    format!("{table} can be restored to any time from {from} on, for {days} days; {archived}")
 }
 
 fn as_json(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) -> serde_json::Value {
@@ -155,4 +156,16 @@ fn as_json(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) 
         |one| json!({ "table": one.table, "every_ms": one.every_ms, "keep_ms": one.keep_ms, "late_ms": one.late_ms }),
     );
     json!({ "backups": Vec::from_iter(backups), "windows": Vec::from_iter(windows), "schedules": Vec::from_iter(schedules) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_claims_no_second_that_is_not_archived() {
+        let said = |latest_ms| window(&Window { table: "orders".to_owned(), days: 35, earliest_ms: 1_001, latest_ms });
+        assert!(said(1_999).ends_with("nothing of that is archived yet"));
+        assert!(said(2_000).ends_with(&format!("archived until {}", show::date(2_000))));
+    }
 }
