@@ -45,13 +45,13 @@ pub(crate) fn place(region: usize, lines: &Arc<Lines>) -> Place {
 
 impl Regions {
     /// Linked clusters, the first of three nodes, the others of one.
-    async fn grow(seed: u64) -> Result<Regions, String> {
+    async fn grow(seed: u64, settings: &AllSettings) -> Result<Regions, String> {
         let lines = Lines::new(World::new(seed, false));
         let mut clusters = Vec::new();
         for region in 0..NAMES.len() {
             let world = World::new(seed + ((region as u64 + 1) << 32), false);
             let wires = Wires::new(world.clone(), Weather::default());
-            let mut settings = AllSettings::default();
+            let mut settings = settings.clone();
             // What is needed no more goes while there is still something to go wrong.
             settings.consumers.tombstones_look_every = Duration::from_secs(1);
             let cluster = Cluster::at(place(region, &lines), world, wires, settings, Duration::from_secs(5));
@@ -320,8 +320,12 @@ impl Regions {
 }
 
 /// Runs a seed, and looks whether everything is as it must be.
-async fn unfold(seed: u64, judge: impl AsyncFnOnce(&Regions) -> Result<(), String>) -> Result<(), String> {
-    let regions = Regions::grow(seed).await?;
+async fn unfold(
+    seed: u64,
+    settings: &AllSettings,
+    judge: impl AsyncFnOnce(&Regions) -> Result<(), String>,
+) -> Result<(), String> {
+    let regions = Regions::grow(seed, settings).await?;
     let judged = judge(&regions).await;
     let panics = regions.clusters.iter().flat_map(|cluster| cluster.world.panics()).next();
     regions.clusters.iter().for_each(|cluster| cluster.dissolve());
@@ -363,5 +367,13 @@ pub fn play(seed: u64) -> Played {
 }
 
 fn play_with(seed: u64, judge: impl AsyncFnOnce(&Regions) -> Result<(), String>) -> Played {
-    Played { moments: 1, broken: runtime(seed).block_on(unfold(seed, judge)).err().into_iter().collect() }
+    play_with_settings(seed, &AllSettings::default(), judge)
+}
+
+fn play_with_settings(
+    seed: u64,
+    settings: &AllSettings,
+    judge: impl AsyncFnOnce(&Regions) -> Result<(), String>,
+) -> Played {
+    Played { moments: 1, broken: runtime(seed).block_on(unfold(seed, settings, judge)).err().into_iter().collect() }
 }

@@ -107,6 +107,8 @@ schedules! {
     REGION_AHEAD = "region-ahead", crate::regions::troubles::ahead;
     /// A region cannot take what comes: its disk is full, its release is older, its index wants another type, its capacity is used up.
     REGION_HINDERED = "region-hindered", crate::regions::troubles::hindered;
+    /// One message of a region has more for a partition than its queue holds.
+    REGION_OVERFLOWS = "region-overflows", crate::regions::troubles::overflows;
     /// A table gets replicas while it is written and nodes die; later it is made again while one of them still has writes for the old one.
     REGION_COMES_AND_GOES = "region-comes-and-goes", crate::regions::troubles::comes_and_goes;
     /// A region is away for a week, while items are written and deleted on both sides.

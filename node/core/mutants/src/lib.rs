@@ -191,6 +191,8 @@ mutants! {
     SuccessorAsleep = "successor-asleep",
     /// A leader changes its group's members as it is asked to, whatever the catalog says by now.
     FollowOldPlan = "follow-old-plan",
+    /// A message of another region is refused as a whole if its own first items have filled the queue.
+    MergeAllOrNothing = "merge-all-or-nothing",
     /// A group changes to voters of which most have just died.
     ChangeToDeadVoters = "change-to-dead-voters",
     /// A node waits for its own replica of the catalog, though that finds no leader.

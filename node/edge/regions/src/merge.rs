@@ -5,6 +5,7 @@ use futures::future::join_all;
 use stator_catalog::{GlobalTable, ReplicaStatus, TableDescription, TokenRange};
 use stator_cluster::{Consistency, Deadline};
 use stator_item::{RegionId, TableId, Token};
+use stator_mutants::Mutant;
 use stator_partition::{
     Refusal,
     regions::{ItemVersion, MERGE_BYTES_MAX, MERGE_ITEMS_MAX, Merge, Merged, Watermark},
@@ -55,7 +56,9 @@ impl RegionService {
             match outcome {
                 Ok(places) => busy.extend(places),
                 // The other parts may have filled its queue, and would again if all came again.
-                Err(Refusal::Overloaded) if has_advanced => busy.extend(&part.places),
+                Err(Refusal::Overloaded) if has_advanced && !stator_mutants::is(Mutant::MergeAllOrNothing) => {
+                    busy.extend(&part.places)
+                }
                 // What was merged already may come again.
                 Err(refusal) => return Answer::Refused(refusal.to_string()),
             }

@@ -1,6 +1,6 @@
 //! Schedules for regions: troubles after which it is known what every region has to have.
 
-use super::{BEFORE, HOURS_MS, NAMES, Regions, play_with};
+use super::{BEFORE, HOURS_MS, NAMES, Regions, play_with, play_with_settings};
 use crate::{
     faults::heal,
     replicas::rows_of,
@@ -11,6 +11,7 @@ use stator_api::Operation;
 use stator_catalog::{Change, RegionChange};
 use stator_environment::{DiskError, Family};
 use stator_item::NodeId;
+use stator_jobs::AllSettings;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -321,5 +322,22 @@ pub(crate) fn tombstones(seed: u64) -> Played {
             }
         }
         Err(format!("tombstones stay: {} rows, of {standing} before", regions.rows(1)?))
+    })
+}
+
+pub(crate) fn overflows(seed: u64) -> Played {
+    let mut settings = AllSettings::default();
+    settings.replica.mailbox_commands_max = 1;
+    play_with_settings(seed, &settings, async |regions| {
+        regions.make_global_table().await?;
+        regions.cut(1, 2);
+        // Three of them are one message, and two commands.
+        let large = json!({"S": "x".repeat(380_000)});
+        for pk in ["a", "b", "c", "d"] {
+            regions.put(1, pk, large.clone()).await?;
+        }
+        regions.put(1, "last", number(1)).await?;
+        regions.lines.mend_all();
+        regions.have([2], "last", number(1)).await
     })
 }
