@@ -4,8 +4,8 @@ use crate::settings::Settings;
 use parking_lot::Mutex;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_catalog::{
-    Catalog, Change, MembershipPlan, MembershipProposal, Outcome,
-    placement::{ClusterView, Move, moves},
+    Catalog, Change, Member, MembershipPlan, MembershipProposal, Outcome,
+    placement::{ClusterView, Move, moves, target},
 };
 use stator_cluster::Node;
 use stator_environment::{InFlight, Register};
@@ -20,11 +20,13 @@ use std::{
 const PLAN_MAX: Duration = Duration::from_secs(2);
 /// How long the catalog may take for the end of a plan.
 const TELL_MAX: Duration = Duration::from_secs(60);
+/// Between two reversals of a plan that gets nowhere either way. Each is a change of the catalog, which all nodes fetch.
+const REVERSE_EVERY: Duration = Duration::from_secs(5);
 
 pub(crate) struct Placement {
     node: Arc<Node>,
     settings: Settings,
-    /// Partitions whose plan a task carries out or gives up.
+    /// Partitions whose plan a task carries out or reverses.
     in_flight: Arc<InFlight<PartitionId>>,
     /// Plans on their way, since this node leads the catalog.
     watched: Mutex<BTreeMap<PartitionId, Watched>>,
@@ -36,18 +38,12 @@ pub(crate) struct Placement {
 
 /// A plan that is on its way.
 struct Watched {
-    plan: MembershipPlan,
-    /// On this node's elapsed clock.
+    members: Vec<Member>,
+    /// On this node's elapsed clock, as `reversible_at`.
     since: Duration,
-    /// What was tried last and, as the plan is still there, came to nothing.
-    last: Option<Attempt>,
-}
-
-/// What can be done with a plan.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Attempt {
-    CarryOut,
-    GiveUp,
+    reversible_at: Duration,
+    /// The plan's epoch at the last attempt to carry it out. If the plan still has it, that came to nothing.
+    tried: Option<u64>,
 }
 
 impl Placement {
@@ -90,20 +86,17 @@ impl Placement {
             return;
         }
         let moves = moves(catalog, &view, self.settings.moves_max);
-        let is_hopeless = |partition| moves.contains(&Move::GiveUp { partition });
         for (partition, plan) in catalog.plans() {
-            // Turn about: what could not be taken back may have been carried out in the meantime.
-            let attempt = match self.watched.lock().get(&partition).and_then(|watched| watched.last) {
-                Some(Attempt::CarryOut) if is_hopeless(partition) => Attempt::GiveUp,
-                _ => Attempt::CarryOut,
-            };
-            self.begin(partition, plan.clone(), attempt);
+            let Some(description) = catalog.partition(partition) else { continue };
+            if !(moves.contains(&Move::Reverse { partition }) && self.reverse(partition, plan)) {
+                self.carry_out(partition, plan.epoch, target(catalog, description).to_vec());
+            }
         }
         let is_settled = moves.is_empty() && view.plan_ages.is_empty();
         *self.settled.lock() = is_settled.then(|| (revision, view.clone()));
         for step in moves {
             match step {
-                Move::GiveUp { .. } => continue,
+                Move::Reverse { .. } => continue,
                 Move::Members(plan) => self.plan(plan).await,
                 Move::Leader { partition, to } => self.hand_over(&view, partition, to).await,
             }
@@ -115,9 +108,11 @@ impl Placement {
     fn watch_plans(&self, catalog: &Catalog) -> BTreeMap<PartitionId, Duration> {
         let now = self.node.environment().clock.elapsed();
         let mut watched = self.watched.lock();
-        watched.retain(|partition, watched| catalog.plan(*partition) == Some(&watched.plan));
+        watched
+            .retain(|partition, watched| catalog.plan(*partition).is_some_and(|plan| plan.members == watched.members));
         for (partition, plan) in catalog.plans() {
-            watched.entry(partition).or_insert_with(|| Watched { plan: plan.clone(), since: now, last: None });
+            let new = || Watched { members: plan.members.clone(), since: now, reversible_at: now, tried: None };
+            watched.entry(partition).or_insert_with(new);
         }
         watched.iter().map(|(partition, watched)| (*partition, now.saturating_sub(watched.since))).collect()
     }
@@ -125,48 +120,54 @@ impl Placement {
     async fn plan(self: &Arc<Placement>, plan: MembershipProposal) {
         let partition = plan.partition;
         match self.node.change(Change::PlanMembers(plan), self.node.deadline(PLAN_MAX)).await {
-            Ok(Outcome::Planned(plan)) => self.begin(partition, plan, Attempt::CarryOut),
+            Ok(Outcome::Planned(plan)) => self.carry_out(partition, plan.epoch, plan.members),
             Ok(_) => {}
             Err(error) => tracing::info!(%partition, %error, "other members could not be planned now"),
         }
     }
 
-    /// Works on a plan, unless a task does so already.
-    fn begin(self: &Arc<Placement>, partition: PartitionId, plan: MembershipPlan, attempt: Attempt) {
+    /// Has the partition's leader change its members to the target of the plan's epoch, then tells the catalog.
+    fn carry_out(self: &Arc<Placement>, partition: PartitionId, epoch: u64, members: Vec<Member>) {
         let placement = self.clone();
         let work = async move {
-            let outcome = match attempt {
-                Attempt::CarryOut => placement.carry_out(partition, plan).await,
-                Attempt::GiveUp => placement.give_up(partition, plan).await,
-            };
-            if let Err(reason) = outcome {
-                placement.moves_failed.inc();
-                tracing::info!(%partition, ?attempt, %reason, "a plan for the partition's members stays for now");
-            }
+            placement.node.change_members(partition, &members).await?;
+            placement.tell(Change::MembersChanged { partition, epoch: epoch + 1, members }).await
         };
-        if self.in_flight.spawn(&*self.node.environment().tasks, "move", partition, work)
+        if self.begin(partition, work)
             && let Some(watched) = self.watched.lock().get_mut(&partition)
         {
-            watched.last = Some(attempt);
+            watched.tried = Some(epoch);
         }
     }
 
-    /// Has the partition's leader change its members to the plan's, then tells the catalog.
-    async fn carry_out(&self, partition: PartitionId, plan: MembershipPlan) -> Result<(), String> {
-        self.node.change_members(partition, &plan.members).await?;
-        let epoch = plan.epoch + 1;
-        self.tell(Change::MembersChanged { partition, epoch, members: plan.members }).await
+    /// Reverses a plan whose direction has been tried. `false`: not now.
+    ///
+    /// The plan stays until the group is back: a member by the plan may be voting already, and without a plan its node would remove it.
+    fn reverse(self: &Arc<Placement>, partition: PartitionId, plan: &MembershipPlan) -> bool {
+        let (placement, epoch, now) = (self.clone(), plan.epoch, self.node.environment().clock.elapsed());
+        let work = async move {
+            placement.tell(Change::ReversePlan { partition, epoch }).await?;
+            tracing::info!(%partition, epoch, "a plan for the partition's members gets nowhere, and is reversed");
+            Ok(())
+        };
+        let mut watched = self.watched.lock();
+        let Some(watched) = watched.get_mut(&partition) else { return false };
+        let has_begun = watched.tried == Some(epoch) && now >= watched.reversible_at && self.begin(partition, work);
+        if has_begun {
+            watched.reversible_at = now + REVERSE_EVERY;
+        }
+        has_begun
     }
 
-    /// Brings the partition back to the members that the catalog knows, then drops the plan. Not the other way round: a member
-    /// by the plan may be voting already, and without a plan its node would remove it.
-    async fn give_up(&self, partition: PartitionId, plan: MembershipPlan) -> Result<(), String> {
-        let catalog = self.node.catalog();
-        let known = catalog.partition(partition).ok_or("the partition is gone")?;
-        self.node.change_members(partition, &known.members).await?;
-        self.tell(Change::DropPlan { partition, epoch: plan.epoch }).await?;
-        tracing::warn!(%partition, "a plan for the partition's members could not be carried out and is dropped");
-        Ok(())
+    /// Works on a plan. `false`: a task does so already.
+    fn begin(&self, partition: PartitionId, work: impl Future<Output = Result<(), String>> + Send + 'static) -> bool {
+        let failed = self.moves_failed.clone();
+        self.in_flight.spawn(&*self.node.environment().tasks, "move", partition, async move {
+            if let Err(reason) = work.await {
+                failed.inc();
+                tracing::info!(%partition, %reason, "a plan for the partition's members stays for now");
+            }
+        })
     }
 
     async fn tell(&self, change: Change) -> Result<(), String> {

@@ -142,6 +142,8 @@ fn schedule_for(mutant: Mutant) -> Option<Schedule> {
         Mutant::RefuseByOldCopy => schedules::OLD_COPY_OF_INDEX,
         Mutant::SuccessorAsleep => schedules::SLEEPING_SUCCESSOR,
         Mutant::FollowOldPlan => schedules::LATE_PLAN,
+        Mutant::BelieveLateReport => schedules::LATE_REPORT,
+        Mutant::ReportWhenDeposed => schedules::DEPOSED_REPORTER,
         Mutant::MergeAllOrNothing => schedules::REGION_OVERFLOWS,
         Mutant::BirthByClock => schedules::CLOCKS_SET_BACK,
         Mutant::SweepOldestOnly => schedules::SICK_HOME,

@@ -5,7 +5,7 @@
 
 use crate::cluster::Cluster;
 use bytes::Bytes;
-use stator_catalog::{Catalog, PartitionDescription};
+use stator_catalog::{Catalog, Member, PartitionDescription, Role};
 use stator_cluster::ReplicaDigest;
 use stator_environment::{Direction, DiskError, Family, KeyRange, Rows};
 use stator_item::{NodeId, PartitionId};
@@ -59,10 +59,10 @@ pub fn compare(cluster: &Cluster) -> Comparison {
     found
 }
 
-/// All differences, and those of the digests that nodes show operators, which cover the catalog as well.
+/// All differences: those of rows, of the digests that nodes show operators, which cover the catalog as well, and of members.
 pub fn differences(cluster: &Cluster) -> Vec<String> {
     let Comparison { diverged, lagging } = compare(cluster);
-    [diverged, lagging, differing_states(cluster)].concat()
+    [diverged, lagging, differing_states(cluster), differing_members(cluster)].concat()
 }
 
 /// What `stator check` would find in the rows of each node. Replicas may be equal and all wrong: in their counters, local indexes, order of
@@ -105,6 +105,25 @@ fn differing_states(cluster: &Cluster) -> Vec<String> {
         }
     }
     found
+}
+
+/// Groups that have other members than the catalog says, which has no plan for them. Nothing would ever mend that.
+pub fn differing_members(cluster: &Cluster) -> Vec<String> {
+    let catalog = cluster.newest_catalog().unwrap_or_default();
+    let unplanned = catalog.partitions().filter(|partition| catalog.plan(partition.id).is_none());
+    unplanned.filter_map(|partition| other_members(cluster, partition.id, &partition.members)).collect()
+}
+
+/// What is broken, if the newest leader of the partition has other members than these.
+pub(crate) fn other_members(cluster: &Cluster, partition: PartitionId, members: &[Member]) -> Option<String> {
+    let groups = cluster.nodes().into_iter().filter_map(|id| cluster.node(id)?.places().group(partition));
+    let leaders = groups.filter(|group| group.leadership().borrow().leads);
+    let found = leaders.max_by_key(|group| group.leadership().borrow().term)?.members();
+    let with = |role| -> BTreeMap<_, _> {
+        members.iter().filter(|member| member.role == role).map(|member| (member.replica, member.node)).collect()
+    };
+    let is_same = !found.changing && found.voters == with(Role::Voter) && found.learners == with(Role::Learner);
+    (!is_same).then(|| format!("the group of partition {partition} has {found:?}, not {members:?}"))
 }
 
 /// Those of tables and indexes.

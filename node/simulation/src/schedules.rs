@@ -14,6 +14,7 @@ mod entries;
 mod impairments;
 mod indexes;
 mod leases;
+mod members;
 mod operators;
 mod outages;
 mod regressions;
@@ -132,9 +133,13 @@ schedules! {
     /// One of three nodes is to leave, and another one dies before the groups have changed.
     DEATH_WHILE_LEAVING = "death-while-leaving", operators::death_while_leaving;
     /// A leader is about to hand over to a voter, and is told to drop all others.
-    SUCCESSOR_DROPPED = "successor-dropped", operators::successor_dropped;
+    SUCCESSOR_DROPPED = "successor-dropped", members::successor_dropped;
     /// The request to carry out a plan comes once more, when the next plan has been carried out.
-    LATE_PLAN = "late-plan", operators::late_plan;
+    LATE_PLAN = "late-plan", members::late_plan;
+    /// The report that a group has its new members comes when the plan has been reversed, and the group has gone back.
+    LATE_REPORT = "late-report", members::late_report;
+    /// A leader that was deposed without knowing it is asked for the members that it still has.
+    DEPOSED_REPORTER = "deposed-reporter", members::deposed_reporter;
     /// The founder loses its replica of the catalog while it is cut off, and starts with a copy in which it is alone.
     FORGOTTEN_CLUSTER = "forgotten-cluster", operators::forgotten_cluster;
     /// One node after the other dies, and the last one tells what is missing.

@@ -123,12 +123,12 @@ pub enum Change {
     },
     /// Plans other members for a partition.
     PlanMembers(MembershipProposal),
-    /// Gives up the plan that was made at that epoch.
+    /// Removes the plan of that epoch. Only programs before format 4 ask for this: nothing orders it with the group's changes.
     DropPlan {
         partition: PartitionId,
         epoch: u64,
     },
-    /// The partition's group now has the members of its plan. Ignored if they are others, as a late message may be about a dropped plan.
+    /// The partition's group has reached its target, which ends the plan. `epoch` follows the plan's. A late message is ignored.
     MembersChanged {
         partition: PartitionId,
         epoch: u64,
@@ -197,6 +197,11 @@ pub enum Change {
     Export(Box<crate::export::ExportChange>),
     Import(Box<ImportChange>),
     Bulk(Box<BulkChange>),
+    /// Has the group go back to the partition's members or, if it is to go back, to the plan's again. Ignored if the plan has another epoch.
+    ReversePlan {
+        partition: PartitionId,
+        epoch: u64,
+    },
 }
 
 impl From<ArchiveChange> for Change {
@@ -210,7 +215,11 @@ impl Change {
     pub fn format(&self) -> u32 {
         match self {
             Change::Accelerator(_) => 2,
-            Change::Archive(_) | Change::Export(_) | Change::Import(_) | Change::Bulk(_) => 4,
+            Change::Archive(_)
+            | Change::Export(_)
+            | Change::Import(_)
+            | Change::Bulk(_)
+            | Change::ReversePlan { .. } => 4,
             _ => 0,
         }
     }
@@ -265,6 +274,7 @@ impl Change {
             | Change::ChangeInsights { .. }
             | Change::TimeToLiveReady { .. }
             | Change::DropPlan { .. }
+            | Change::ReversePlan { .. }
             | Change::MembersChanged { .. }
             | Change::ReplicaLost { .. }
             | Change::CreateAccessKey { .. }

@@ -71,11 +71,19 @@ pub struct MembershipProposal {
     pub add: Vec<(NodeId, Role)>,
 }
 
-/// The members that a partition will have. Their nodes may already open the replicas.
+/// The members that a partition will have, unless the plan is reversed. Their nodes may already open the replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MembershipPlan {
+    /// The partition's epoch, and one more for each reversal. The plan ends with the next epoch, so no epoch ever stands for two targets.
     pub epoch: u64,
     pub members: Vec<Member>,
+}
+
+impl MembershipPlan {
+    /// Whether the group is to go back to the members that the partition has.
+    pub fn is_reversed(&self, partition: &PartitionDescription) -> bool {
+        self.epoch.abs_diff(partition.epoch) % 2 == 1
+    }
 }
 
 #[cfg(test)]

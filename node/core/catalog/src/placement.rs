@@ -61,6 +61,13 @@ pub fn configurations<'a>(
     std::iter::once(&partition.members[..]).chain(catalog.plan(partition.id).map(|plan| &plan.members[..]))
 }
 
+/// The only members to which the partition's group may change now. A group that could go either way might do so while the catalog hears of
+/// the other one.
+pub fn target<'a>(catalog: &'a Catalog, partition: &'a PartitionDescription) -> &'a [Member] {
+    let plan = catalog.plan(partition.id).filter(|plan| !plan.is_reversed(partition));
+    plan.map_or(&partition.members, |plan| &plan.members)
+}
+
 /// Whether more than half of the voters among these members have their data, on nodes that are alive.
 pub fn has_majority(catalog: &Catalog, members: &[Member], alive: &BTreeSet<NodeId>) -> bool {
     let voters = || members.iter().filter(|member| member.role == Role::Voter);

@@ -113,12 +113,12 @@ impl Recover {
         let mut placer = ReplicaPlacer::of(catalog, &[]);
         for (id, survivor) in self.groups {
             let Some(former) = catalog.partitions.remove(&id) else { continue };
-            catalog.plans.remove(&id);
+            let epoch = catalog.plans.remove(&id).map_or(former.epoch, |plan| plan.epoch) + 1;
             catalog.lost_replicas.retain(|lost| former.members.iter().all(|member| member.replica != *lost));
             match survivor {
                 Some(Survivor { member, .. }) => {
                     let members = vec![Member { role: Role::Voter, ..member }];
-                    let partition = Arc::new(PartitionDescription { epoch: former.epoch + 1, members, ..*former });
+                    let partition = Arc::new(PartitionDescription { epoch, members, ..*former });
                     catalog.routing.put(&partition);
                     catalog.partitions.insert(id, partition);
                 }

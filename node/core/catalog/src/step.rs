@@ -66,6 +66,7 @@ impl Catalog {
             Change::TimeToLiveReady { table, changed_ms } => Ok(self.time_to_live_ready(table, changed_ms)),
             Change::PlanMembers(plan) => self.plan_members(&plan),
             Change::DropPlan { partition, epoch } => Ok(self.drop_plan(partition, epoch)),
+            Change::ReversePlan { partition, epoch } => Ok(partitions::reverse_plan(self, partition, epoch)),
             Change::MembersChanged { partition, epoch, members } => self.members_changed(partition, epoch, members),
             Change::ReplicaLost { replica } => Ok(self.replica_lost(replica)),
             Change::CreateAccessKey { id, secret, description, is_root } => {

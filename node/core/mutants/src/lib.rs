@@ -191,6 +191,10 @@ mutants! {
     SuccessorAsleep = "successor-asleep",
     /// A leader changes its group's members as it is asked to, whatever the catalog says by now.
     FollowOldPlan = "follow-old-plan",
+    /// The catalog believes a report of a group's members that was made before the plan was reversed.
+    BelieveLateReport = "believe-late-report",
+    /// A leader reports its group's members without asking whether it still leads.
+    ReportWhenDeposed = "report-when-deposed",
     /// A message of another region is refused as a whole if its own first items have filled the queue.
     MergeAllOrNothing = "merge-all-or-nothing",
     /// A group changes to voters of which most have just died.

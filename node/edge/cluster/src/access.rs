@@ -8,6 +8,7 @@ use crate::{
     requests::Requests,
 };
 use stator_catalog::{Catalog, Change, GlobalTableChange, Outcome, PartitionDescription};
+use stator_consensus::Group;
 use stator_environment::{DiskError, Environment, Regions};
 use stator_item::{NodeId, PartitionId, TableId, Token};
 use stator_partition::PartitionState;
@@ -27,6 +28,11 @@ impl Places<'_> {
     /// The replica of a partition on this node.
     pub fn replica(self, partition: PartitionId) -> Option<Arc<Replica>> {
         self.0.host.replica(partition)
+    }
+
+    /// The group of a replica on this node, the catalog's too.
+    pub fn group(self, partition: PartitionId) -> Option<Group> {
+        self.0.host.group(partition)
     }
 
     /// Rises when replicas were opened or dropped here.

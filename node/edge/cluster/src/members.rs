@@ -5,11 +5,11 @@ use crate::{
     door::Deadline,
     host::{Host, learners, voters},
 };
-use stator_catalog::{Member, placement::configurations};
+use stator_catalog::{Member, placement::target};
 use stator_consensus::{ConsensusError, Group};
 use stator_item::NodeId;
 use stator_mutants::Mutant;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 /// How long the transfer of one leadership may take that a node wants to be rid of.
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
@@ -17,25 +17,28 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(2);
 const CONFIRM_MAX: Duration = Duration::from_secs(5);
 
 /// Changes the members of a group. Safe to repeat, also late: a former leader of the catalog may ask for a plan that others have long
-/// followed. So the newest catalog must name these members. Later plans cannot overtake that look, as a leader makes one change at a time,
-/// and none beyond its term.
+/// followed or reversed. So these members must be the target in the newest catalog. Later changes cannot overtake that look, as a leader
+/// makes one change at a time, and none beyond its term.
 pub(crate) async fn change_members(host: &Host, group: &Group, members: &[Member]) -> Answer {
     let within = host.settings.move_max;
     let mut leadership = group.leadership();
     let begun = *leadership.borrow_and_update();
-    if let Err(answer) = wake(group, within).await {
-        return answer;
+    // A deposed leader may have the target already, and would report it though its successor has gone on. This also wakes the group.
+    if let Err(error) = group.read_index(within).await
+        && !stator_mutants::is(Mutant::ReportWhenDeposed)
+    {
+        return answer(Err(error));
     }
     if !begun.leads {
         return Answer::NotLeader { leader: begun.leader.map(|(_, node)| node) };
     }
     let Some(_turn) = host.changing.begin(group.partition()) else { return answer(Err(ConsensusError::Busy)) };
     let change = async {
-        if !is_planned(host, group, members).await && !stator_mutants::is(Mutant::FollowOldPlan) {
+        if !is_target(host, group, members).await && !stator_mutants::is(Mutant::FollowOldPlan) {
             return Answer::Failed("the catalog does not confirm these members".to_owned());
         }
         let (voters, learners): (Vec<_>, Vec<_>) = (voters(members).collect(), learners(members).collect());
-        answer(group.change_members(&voters, &learners, within).await)
+        answer(group.change_members(begun.term, &voters, &learners, within).await)
     };
     tokio::select! {
         biased;
@@ -44,11 +47,10 @@ pub(crate) async fn change_members(host: &Host, group: &Group, members: &[Member
     }
 }
 
-async fn is_planned(host: &Host, group: &Group, members: &[Member]) -> bool {
+async fn is_target(host: &Host, group: &Group, members: &[Member]) -> bool {
     let is_newest = host.client.refresh(Deadline(host.parts.environment.clock.elapsed() + CONFIRM_MAX)).await.is_ok();
     let catalog = host.client.copy.catalog();
-    let has_them = |partition: &Arc<_>| configurations(&catalog, partition).any(|known| known == members);
-    is_newest && catalog.partition(group.partition()).is_some_and(has_them)
+    is_newest && catalog.partition(group.partition()).is_some_and(|partition| target(&catalog, partition) == members)
 }
 
 /// Transfers leadership to the member on that node, to spread leaders.

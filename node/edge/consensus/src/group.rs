@@ -171,15 +171,17 @@ impl Group {
     }
 
     /// Changes the group to these members. New members join as learners; when the voters among them have caught up, all voters change at
-    /// once. Members in neither list leave. Only on the leader. A leader that has to leave transfers its leadership and returns
-    /// `NotLeader`: call the next leader. Safe to repeat.
+    /// once. Members in neither list leave. Only on the leader of `term`: what the caller has found out in that term may be wrong in a
+    /// later one. A leader that has to leave transfers its leadership and returns `NotLeader`: call the next leader. Safe to repeat.
     pub async fn change_members(
         &self,
+        term: u64,
         voters: &[Member],
         learners: &[Member],
         deadline: Duration,
     ) -> Result<(), ConsensusError> {
-        self.within(deadline, "changing members", async { members::change(&self.0, voters, learners).await }).await
+        self.within(deadline, "changing members", async { members::change(&self.0, term, voters, learners).await })
+            .await
     }
 
     /// Transfers leadership to another voter that is nearly up to date. The lease is given up first and for the rest of the term, as a

@@ -12,6 +12,8 @@ use futures::future::join_all;
 use openraft::{
     ChangeMembers, RaftMetrics, ServerState,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
+    raft::Precondition,
+    vote::leader_id_std::CommittedLeaderId,
 };
 use stator_environment::Service;
 use stator_format::decode;
@@ -50,10 +52,6 @@ fn write_error(error: RaftError<Types, ClientWriteError<Types>>) -> ConsensusErr
     }
 }
 
-fn record(running: &Running) -> MembershipRecord {
-    running.look(|metrics| MembershipRecord::of(&metrics.membership_config))
-}
-
 fn check_leads(replica: &Replica, running: &Running) -> Result<(), ConsensusError> {
     running.look(|metrics| match leadership(replica.id, metrics).leads {
         true => Ok(()),
@@ -64,6 +62,7 @@ fn check_leads(replica: &Replica, running: &Running) -> Result<(), ConsensusErro
 /// See [`crate::Group::change_members`].
 pub(crate) async fn change(
     replica: &Arc<Replica>,
+    term: u64,
     voters: &[Member],
     learners: &[Member],
 ) -> Result<(), ConsensusError> {
@@ -75,9 +74,14 @@ pub(crate) async fn change(
     if !voter_ids.contains(&replica.id.0) {
         return leave_lead(replica, &voter_ids).await;
     }
-    let before = record(&running);
+    let before = committed_members(replica, &running, term).await?;
+    // `true` keeps former voters as learners, as `learners` may name them.
+    let propose = async |change: ChangeMembers<u64, u64>| {
+        let in_term = Precondition::CommittedLeaderId { committed_leader_id: CommittedLeaderId::new(term) };
+        running.raft.change_membership_if(change, true, [in_term]).await.map(drop).map_err(write_error)
+    };
     for (id, node) in wanted.iter().filter(|(id, _)| !before.nodes.contains_key(*id)) {
-        running.raft.add_learner(*id, *node, false).await.map_err(write_error)?;
+        propose(ChangeMembers::AddNodes([(*id, *node)].into())).await?;
     }
     let new_voters: Vec<u64> =
         voter_ids.iter().copied().filter(|id| !before.voters.iter().all(|set| set.contains(id))).collect();
@@ -87,15 +91,41 @@ pub(crate) async fn change(
         if !has_living_majority(replica, &running, voters).await && !stator_mutants::is(Mutant::ChangeToDeadVoters) {
             return Err(ConsensusError::Refused("too few of the future voters answer".to_owned()));
         }
-        // `true` keeps former voters as learners for now, as `learners` may name them.
-        let change = ChangeMembers::ReplaceAllVoters(voter_ids);
-        running.raft.change_membership(change, true).await.map_err(write_error)?;
+        propose(ChangeMembers::ReplaceAllVoters(voter_ids)).await?;
     }
-    let extra: BTreeSet<u64> = record(&running).nodes.into_keys().filter(|id| !wanted.contains_key(id)).collect();
+    let extra: BTreeSet<u64> = before.nodes.into_keys().filter(|id| !wanted.contains_key(id)).collect();
     if !extra.is_empty() {
-        running.raft.change_membership(ChangeMembers::RemoveNodes(extra), true).await.map_err(write_error)?;
+        propose(ChangeMembers::RemoveNodes(extra)).await?;
     }
     Ok(())
+}
+
+/// The group's members, once no entry for others is on its way. A call that was given up may have left one in the log, or in the core's
+/// queue, where metrics do not show it.
+async fn committed_members(
+    replica: &Replica,
+    running: &Running,
+    term: u64,
+) -> Result<MembershipRecord, ConsensusError> {
+    loop {
+        check_leads(replica, running)?;
+        let asked = running.raft.with_raft_state(|state| {
+            let members = &state.membership_state;
+            (
+                state.vote_ref().leader_id.term,
+                MembershipRecord::of(members.effective()),
+                MembershipRecord::of(members.committed()),
+            )
+        });
+        let (now, last, committed) = asked.await.map_err(|fatal| fatal_error(&fatal))?;
+        if now != term {
+            return Err(ConsensusError::NotLeader { leader: None });
+        }
+        if last.position == committed.position {
+            return Ok(last);
+        }
+        replica.node.environment.sleep(LOOK_EVERY).await;
+    }
 }
 
 /// Whether most of these voters answer now. From the first entry of a change on the group needs them, and that cannot be taken back

@@ -3,7 +3,7 @@
 use super::{
     Played,
     asking::unequal,
-    stage::{AMPLE, ELECTED_WITHIN, HOLDERS, Stage, never_quiescent, play},
+    stage::{AMPLE, ELECTED_WITHIN, HOLDERS, Stage, play},
 };
 use crate::{
     client::{NODE_WAIT, create_table},
@@ -22,7 +22,7 @@ use tokio::time::sleep;
 
 const PK: &str = "key 0";
 
-fn has_three_everywhere(catalog: &Catalog) -> bool {
+pub(super) fn has_three_everywhere(catalog: &Catalog) -> bool {
     catalog.joined_nodes().count() == 3 && catalog.partitions().all(|partition| partition.members.len() == 3)
 }
 
@@ -69,41 +69,6 @@ pub(super) fn death_while_leaving(seed: u64) -> Played {
         played.note(stage.unserved(stays, PK, ELECTED_WITHIN).await);
         played.note(create_table(&stage.cluster, stays, "another").await.err());
         played.note(stage.cluster.remove(dies).await.err());
-        played
-    })
-}
-
-pub(super) fn successor_dropped(seed: u64) -> Played {
-    play(seed, never_quiescent(), async |stage| {
-        let mut played = Played::default();
-        let leader = stage.settled(PK).await.leader;
-        let node = stage.cluster.node(leader).expect("it leads");
-        let group = node.places().replica(stage.partition_of(PK)).expect("it leads").group().clone();
-        let successor =
-            group.members().voters.into_keys().find(|voter| *voter != group.replica()).expect("there are three");
-        // A transfer waits for the end of what is lent.
-        group.lend_lease(Duration::from_millis(100));
-        let alone = [(group.replica(), leader)];
-        // One of the two has to fail.
-        let _ = tokio::join!(group.transfer(successor, NODE_WAIT), group.change_members(&alone, &[], NODE_WAIT));
-        played.note(stage.unserved(leader, PK, ELECTED_WITHIN).await);
-        played
-    })
-}
-
-pub(super) fn late_plan(seed: u64) -> Played {
-    play(seed, never_quiescent(), async |stage| {
-        let mut played = Played::default();
-        let (node, partition) = (stage.cluster.node(HOLDERS[0]).expect("it runs"), stage.partition_of(PK));
-        let members = || node.catalog().partition(partition).expect("the table has it").members.clone();
-        assert_eq!(stage.cluster.remove(HOLDERS[2]).await, Ok(()));
-        stage.catalog_becomes("two nodes", |catalog| catalog.joined_nodes().count() == 2).await;
-        let former = members();
-        stage.cluster.add(1.0).await.expect("a new node");
-        stage.catalog_becomes("groups of three", has_three_everywhere).await;
-        stage.settled(PK).await;
-        let answer = node.change_members(partition, &former).await;
-        played.note(answer.is_ok().then(|| format!("the group has {former:?}, and the catalog says {:?}", members())));
         played
     })
 }

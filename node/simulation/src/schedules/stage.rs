@@ -5,7 +5,7 @@ use crate::{client::create_table, cluster::Cluster, run::runtime, stores::Stores
 use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
-use stator_catalog::{Catalog, Change, MembershipProposal, Role};
+use stator_catalog::{Catalog, Change, MembershipPlan, MembershipProposal, Outcome, Role};
 use stator_cluster::ReplicaReport;
 use stator_item::{KeyPart, NodeId, PartitionId, TableId, Token};
 use stator_jobs::AllSettings;
@@ -144,8 +144,8 @@ impl Stage {
         self.catalog_becomes("five replicas of the catalog", has_five).await;
     }
 
-    /// Moves the key's partition to these nodes. The first has a replica of it, and is asked.
-    pub async fn move_to(&self, pk: &str, nodes: [u64; 3]) {
+    /// Plans to move the key's partition to these nodes. The first has a replica of it, and is asked.
+    pub async fn plan_move(&self, pk: &str, nodes: [u64; 3]) -> MembershipPlan {
         let (nodes, partition) = (nodes.map(NodeId), self.partition_of(pk));
         let catalog = self.cluster.newest_catalog().expect("a node is up");
         let epoch = catalog.partition(partition).expect("the key has it").epoch;
@@ -153,11 +153,17 @@ impl Stage {
         let new = nodes.into_iter().filter(|node| catalog.member_on(partition, *node).is_none());
         let plan = MembershipProposal { partition, epoch, keep, add: new.map(|node| (node, Role::Voter)).collect() };
         let node = self.cluster.node(nodes[0]).expect("it runs");
-        node.change(Change::PlanMembers(plan), node.deadline(AMPLE)).await.expect("a plan");
-        self.catalog_becomes("the move", |catalog| {
-            catalog.partition(partition).is_some_and(|moved| moved.epoch > epoch)
-        })
-        .await;
+        match node.change(Change::PlanMembers(plan), node.deadline(AMPLE)).await {
+            Ok(Outcome::Planned(plan)) => plan,
+            other => panic!("no plan: {other:?}"),
+        }
+    }
+
+    /// The same, until it is there.
+    pub async fn move_to(&self, pk: &str, nodes: [u64; 3]) {
+        let (partition, plan) = (self.partition_of(pk), self.plan_move(pk, nodes).await);
+        let is_moved = |catalog: &Catalog| catalog.partition(partition).is_some_and(|now| now.members == plan.members);
+        self.catalog_becomes("the move", is_moved).await;
     }
 
     /// Writes the next number again and again until one is acknowledged. What is broken if none is within that time.

@@ -40,8 +40,8 @@ impl ClusterView {
 pub enum Move {
     /// Change a partition's members: propose this to the catalog, then carry the plan out.
     Members(MembershipProposal),
-    /// Give up a plan: return the partition to its previous members, then drop the plan.
-    GiveUp { partition: PartitionId },
+    /// Reverse a plan, if its present direction has been tried.
+    Reverse { partition: PartitionId },
     /// Transfer the partition's leadership.
     Leader { partition: PartitionId, to: NodeId },
 }
@@ -49,14 +49,14 @@ pub enum Move {
 /// The moves to begin now. At most `moves_max` changes of members, counting the present plans, and at most `moves_max` transfers of
 /// leadership. The catalog's own group comes first.
 pub fn moves(catalog: &Catalog, view: &ClusterView, moves_max: usize) -> Vec<Move> {
-    let mut moves: Vec<Move> = catalog.plans().filter_map(|(partition, _)| give_up(catalog, view, partition)).collect();
-    let given_up = moves.len();
+    let mut moves: Vec<Move> = catalog.plans().filter_map(|(partition, _)| reverse(catalog, view, partition)).collect();
+    let reversals = moves.len();
     let room = moves_max.saturating_sub(catalog.plans().len());
     let dead: Vec<NodeId> =
         catalog.joined_nodes().map(|node| node.id).filter(|node| !view.alive.contains(node)).collect();
     let mut placer = ReplicaPlacer::of(catalog, &dead);
     for partition in catalog.partitions() {
-        if moves.len() - given_up >= room {
+        if moves.len() - reversals >= room {
             break;
         }
         if is_movable(catalog, view, partition)
@@ -69,25 +69,31 @@ pub fn moves(catalog: &Catalog, view: &ClusterView, moves_max: usize) -> Vec<Mov
         .iter()
         .filter_map(|planned| match planned {
             Move::Members(plan) => Some(plan.partition),
-            Move::GiveUp { .. } | Move::Leader { .. } => None,
+            Move::Reverse { .. } | Move::Leader { .. } => None,
         })
         .collect();
     moves.extend(leader_moves(catalog, view, &planned, moves_max));
     moves
 }
 
-/// Gives up a plan that takes too long, as other plans wait for it and the partition lacks a replica.
-fn give_up(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Option<Move> {
+/// Reverses a plan that takes too long, as other plans wait for it and the partition lacks a replica. A group that cannot go back may be
+/// able to go on, so a reversed plan is reversed again. But never towards members without a majority, which no group can come to.
+fn reverse(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Option<Move> {
     let (plan, description) = (catalog.plan(partition)?, catalog.partition(partition)?);
+    let can_go_on = has_majority(catalog, &plan.members, &view.alive);
+    if plan.is_reversed(description) {
+        return can_go_on.then_some(Move::Reverse { partition });
+    }
     let is_new = |member: &&Member| !description.members.iter().any(|known| known.replica == member.replica);
     let lives = plan.members.iter().filter(is_new).all(|member| view.alive.contains(&member.node));
     let age_max = match lives {
         false => PLAN_WITHOUT_NODE_MAX,
-        true if has_majority(catalog, &plan.members, &view.alive) => PLAN_MAX,
+        true if can_go_on => PLAN_MAX,
         // A member that was to stay has died. The plan would only keep operators from removing that one.
         true => Duration::ZERO,
     };
-    view.plan_ages.get(&partition).is_some_and(|age| *age >= age_max).then_some(Move::GiveUp { partition })
+    let is_late = view.plan_ages.get(&partition).is_some_and(|age| *age >= age_max);
+    (is_late && has_majority(catalog, &description.members, &view.alive)).then_some(Move::Reverse { partition })
 }
 
 /// Whether the partition's members can be changed: it has no plan yet, its table is not being deleted, and most of its voters answer.

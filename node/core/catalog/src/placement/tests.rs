@@ -35,7 +35,7 @@ fn settle(catalog: &mut Catalog, view: &ClusterView, moves_max: usize) {
             .into_iter()
             .filter_map(|planned| match planned {
                 Move::Members(plan) => Some(plan),
-                Move::GiveUp { .. } | Move::Leader { .. } => None,
+                Move::Reverse { .. } | Move::Leader { .. } => None,
             })
             .collect();
         assert!(planned.len() <= moves_max);
@@ -199,15 +199,21 @@ fn a_plan_that_waits_for_a_dead_node_is_given_up() {
     let Some(Move::Members(plan)) = moves(&catalog, &view([1, 3, 4]), 1).pop() else { panic!("a plan") };
     let partition = plan.partition;
     done(&mut catalog, Change::PlanMembers(plan));
-    let given_up = |alive: &[u64], age_s: u64| {
+    let given_up = |catalog: &Catalog, alive: &[u64], age_s: u64| {
         let plan_ages = BTreeMap::from([(partition, Duration::from_secs(age_s))]);
         let view = ClusterView { plan_ages, ..view(alive.iter().copied()) };
-        moves(&catalog, &view, 1).contains(&Move::GiveUp { partition })
+        moves(catalog, &view, 1).contains(&Move::Reverse { partition })
     };
-    assert!(!given_up(&[1, 3], 29), "it may be starting anew");
-    assert!(given_up(&[1, 3], 30));
-    assert!(!given_up(&[1, 3, 4], 3_599), "much may have to be copied");
-    assert!(given_up(&[1, 3, 4], 3_600));
+    assert!(!given_up(&catalog, &[1, 3], 29), "it may be starting anew");
+    assert!(given_up(&catalog, &[1, 3], 30));
+    assert!(!given_up(&catalog, &[1, 3, 4], 3_599), "much may have to be copied");
+    assert!(given_up(&catalog, &[1, 3, 4], 3_600));
+    assert!(!given_up(&catalog, &[1, 4], 3_600), "the former members have no majority");
+
+    let epoch = catalog.plan(partition).expect("it was made").epoch;
+    done(&mut catalog, Change::ReversePlan { partition, epoch });
+    assert!(given_up(&catalog, &[1, 4], 0), "a group that cannot go back goes on");
+    assert!(!given_up(&catalog, &[1], 3_600), "it can go nowhere");
 }
 
 #[test]

@@ -1,10 +1,20 @@
 //! Plans for other members of a partition, and what became of them.
 
 use crate::{
-    Catalog, CatalogRefusal, Member, MembershipPlan, MembershipProposal, NodeState, Outcome, PartitionDescription, Role,
+    Catalog, CatalogRefusal, Member, MembershipPlan, MembershipProposal, NodeState, Outcome, PartitionDescription,
+    Role, placement::target,
 };
 use stator_item::{NodeId, PartitionId, ReplicaId};
+use stator_mutants::Mutant;
 use std::{collections::BTreeSet, sync::Arc};
+
+pub(super) fn reverse_plan(catalog: &mut Catalog, partition: PartitionId, epoch: u64) -> Outcome {
+    let Some(plan) = catalog.plans.get_mut(&partition).filter(|plan| plan.epoch == epoch) else {
+        return Outcome::Unchanged;
+    };
+    plan.epoch += 1;
+    Outcome::Done
+}
 
 impl Catalog {
     /// Accepts a proposal, and gives ids to the new replicas. Refused if the partition has changed since the proposal was made.
@@ -60,8 +70,9 @@ impl Catalog {
         members: Vec<Member>,
     ) -> Result<Outcome, CatalogRefusal> {
         let known = self.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
-        let is_planned = |plan: &MembershipPlan| plan.epoch + 1 == epoch && plan.members == members;
-        if epoch <= known.epoch || !self.plans.get(&id).is_some_and(is_planned) {
+        let Some(plan) = self.plans.get(&id) else { return Ok(Outcome::Unchanged) };
+        let is_current = plan.epoch + 1 == epoch && target(self, known) == members;
+        if !is_current && !stator_mutants::is(Mutant::BelieveLateReport) {
             return Ok(Outcome::Unchanged);
         }
         for gone in known.members.iter().filter(|member| !members.iter().any(|other| other.replica == member.replica)) {

@@ -176,6 +176,35 @@ fn members_change_by_plan_report_and_epoch() {
 }
 
 #[test]
+fn only_the_report_of_the_last_direction_ends_a_plan() {
+    for reversals in 0..4 {
+        let mut catalog = cluster(1);
+        done(&mut catalog, Change::AddNode { node: node(2, 0), token: None });
+        let (partition, add) = (PartitionId::CATALOG, vec![(NodeId(2), Role::Learner)]);
+        let former = catalog.partition(partition).expect("the cluster is made").members.clone();
+        let plan = |epoch| {
+            Change::PlanMembers(MembershipProposal { partition, epoch, keep: former.clone(), add: add.clone() })
+        };
+        let Outcome::Planned(planned) = done(&mut catalog, plan(1)) else { panic!("a plan") };
+        let targets = |epoch: u64| if epoch % 2 == 1 { planned.members.clone() } else { former.clone() };
+        let report = |epoch, members| Change::MembersChanged { partition, epoch: epoch + 1, members };
+        let last = 1 + reversals;
+        for epoch in 1..last {
+            assert_eq!(done(&mut catalog, Change::ReversePlan { partition, epoch }), Outcome::Done);
+            assert_eq!(done(&mut catalog, Change::ReversePlan { partition, epoch }), Outcome::Unchanged, "twice");
+        }
+        for epoch in 1..last {
+            assert_eq!(done(&mut catalog, report(epoch, targets(epoch))), Outcome::Unchanged, "late");
+        }
+        assert_eq!(done(&mut catalog, report(last, targets(last + 1))), Outcome::Unchanged, "the other way");
+        assert_eq!(done(&mut catalog, report(last, targets(last))), Outcome::Done);
+        let ended = catalog.partition(partition).expect("it stays");
+        assert_eq!((&ended.members, ended.epoch, catalog.plan(partition)), (&targets(last), last + 1, None));
+        assert!(matches!(refused(&mut catalog, plan(last)), CatalogRefusal::StaleEpoch { .. }), "an epoch came again");
+    }
+}
+
+#[test]
 fn a_repeated_attempt_gets_the_outcome_of_the_first() {
     let mut catalog = cluster(1);
     let attempt = |number, change: Change| change.once(ChangeId(number));

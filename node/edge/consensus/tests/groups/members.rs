@@ -1,9 +1,15 @@
 //! Changes of members.
 
 use crate::world::{DEADLINE, World, members, node, payload, replica, settings, simulate};
-use stator_consensus::ConsensusError;
+use stator_consensus::{ConsensusError, Group, Member};
 use stator_environment::RaftLog;
 use std::time::Duration;
+
+/// In the term that the replica is in.
+async fn change(group: &Group, voters: &[Member], learners: &[Member]) -> Result<(), ConsensusError> {
+    let term = group.leadership().borrow().term;
+    group.change_members(term, voters, learners, DEADLINE).await
+}
 
 #[test]
 fn one_voter_becomes_three_while_it_writes() {
@@ -19,7 +25,7 @@ fn one_voter_becomes_three_while_it_writes() {
                 group.propose(payload(number)).await.expect("no write fails meanwhile");
             }
         });
-        world.group(1).change_members(&members(1..=3), &[], DEADLINE).await.expect("changed");
+        change(&world.group(1), &members(1..=3), &[]).await.expect("changed");
         writer.await.expect("no panic");
         world.applied(1..=3, 500).await;
         let now = world.group(1).members();
@@ -44,7 +50,7 @@ fn a_replica_is_replaced_and_a_learner_only_learns() {
         let voters: Vec<u64> = (1..=4).filter(|number| *number != gone).collect();
         let change = |group: stator_consensus::Group| {
             let voters = members(voters.clone());
-            async move { group.change_members(&voters, &members([5]), DEADLINE).await }
+            async move { change(&group, &voters, &members([5])).await }
         };
         change(world.group(leader)).await.expect("changed");
         change(world.group(leader)).await.expect("nothing to do is no error");
@@ -56,15 +62,26 @@ fn a_replica_is_replaced_and_a_learner_only_learns() {
 }
 
 #[test]
+fn a_change_that_was_decided_in_another_term_is_not_made() {
+    simulate(3, async {
+        let (world, leader) = World::cluster(3, settings(), 3).await;
+        let (group, former) = (world.group(leader), world.leadership(leader).term - 1);
+        let late = group.change_members(former, &members([leader]), &[], DEADLINE).await;
+        assert!(matches!(late, Err(ConsensusError::NotLeader { .. })), "{late:?}");
+        assert_eq!(group.members().voters.len(), 3);
+    });
+}
+
+#[test]
 fn a_leader_that_leaves_hands_over_and_a_follower_changes_nothing() {
     simulate(3, async {
         let (world, leader) = World::cluster(3, settings(), 3).await;
         let others: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
-        let follower = world.group(others[0]).change_members(&members(1..=3), &[], DEADLINE).await;
+        let follower = change(&world.group(others[0]), &members(1..=3), &[]).await;
         assert!(matches!(follower, Err(ConsensusError::NotLeader { leader: Some(_) })), "{follower:?}");
 
         let staying = members(others.clone());
-        let itself = world.group(leader).change_members(&staying, &[], DEADLINE).await;
+        let itself = change(&world.group(leader), &staying, &[]).await;
         let Err(ConsensusError::NotLeader { leader: Some((_, next)) }) = itself else { panic!("{itself:?}") };
         assert!(others.iter().any(|number| node(*number) == next), "one of those who stay leads");
         // The one who left may disturb them once more before it knows that it has no vote.
@@ -72,7 +89,7 @@ fn a_leader_that_leaves_hands_over_and_a_follower_changes_nothing() {
         for _ in 0..50 {
             tokio::time::sleep(Duration::from_millis(100)).await;
             let Some(leader) = others.iter().find(|number| world.leadership(**number).leads) else { continue };
-            if world.group(*leader).change_members(&staying, &[], DEADLINE).await.is_ok() {
+            if change(&world.group(*leader), &staying, &[]).await.is_ok() {
                 changed = Some(*leader);
                 break;
             }
