@@ -5,7 +5,7 @@
 
 use crate::cluster::Cluster;
 use bytes::Bytes;
-use stator_catalog::{Catalog, Member, PartitionDescription, Role};
+use stator_catalog::{Catalog, Member, PartitionDescription, learners, voters};
 use stator_cluster::ReplicaDigest;
 use stator_environment::{Direction, DiskError, Family, KeyRange, Rows};
 use stator_item::{NodeId, PartitionId};
@@ -114,15 +114,13 @@ pub fn differing_members(cluster: &Cluster) -> Vec<String> {
     unplanned.filter_map(|partition| other_members(cluster, partition.id, &partition.members)).collect()
 }
 
-/// What is broken, if the newest leader of the partition has other members than these.
+/// What is broken, if the newest leader of the partition has other members than these. Without a leader nothing is known.
 pub(crate) fn other_members(cluster: &Cluster, partition: PartitionId, members: &[Member]) -> Option<String> {
     let groups = cluster.nodes().into_iter().filter_map(|id| cluster.node(id)?.places().group(partition));
     let leaders = groups.filter(|group| group.leadership().borrow().leads);
     let found = leaders.max_by_key(|group| group.leadership().borrow().term)?.members();
-    let with = |role| -> BTreeMap<_, _> {
-        members.iter().filter(|member| member.role == role).map(|member| (member.replica, member.node)).collect()
-    };
-    let is_same = !found.changing && found.voters == with(Role::Voter) && found.learners == with(Role::Learner);
+    let is_same =
+        !found.changing && found.voters == voters(members).collect() && found.learners == learners(members).collect();
     (!is_same).then(|| format!("the group of partition {partition} has {found:?}, not {members:?}"))
 }
 

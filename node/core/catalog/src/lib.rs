@@ -62,7 +62,9 @@ pub use mapping::{
     Destination, MAPPINGS_MAX, MAPPINGS_OF_STREAM_MAX, Mapping, MappingChange, MappingId, MappingSettings,
     MappingState, ProcessingResult, StartingPosition,
 };
-pub use partition::{Member, MembershipPlan, MembershipProposal, PartitionDescription, Role, TokenRange};
+pub use partition::{
+    Member, MembershipPlan, MembershipProposal, PartitionDescription, Role, TokenRange, learners, voters,
+};
 pub use placement::{PARTITION_READ_UNITS, PARTITION_WRITE_UNITS, partitions_needed};
 pub use recovery::{Recover, Recovery};
 pub use refusal::CatalogRefusal;

@@ -50,6 +50,16 @@ pub struct Member {
     pub role: Role,
 }
 
+/// The replicas that vote, each with its node.
+pub fn voters(members: &[Member]) -> impl Iterator<Item = (ReplicaId, NodeId)> {
+    members.iter().filter(|member| member.role == Role::Voter).map(|member| (member.replica, member.node))
+}
+
+/// The replicas that do not.
+pub fn learners(members: &[Member]) -> impl Iterator<Item = (ReplicaId, NodeId)> {
+    members.iter().filter(|member| member.role == Role::Learner).map(|member| (member.replica, member.node))
+}
+
 /// Where a partition is: all that routing needs.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionDescription {

@@ -5,7 +5,7 @@ use crate::{
     impairments::Impairments, removed::LastRemoval, requests::Requests, settings::Settings,
 };
 use parking_lot::RwLock;
-use stator_catalog::{Catalog, Change, Member, PartitionDescription, Role};
+use stator_catalog::{Catalog, Change, Member, PartitionDescription, voters};
 use stator_consensus::{ConsensusError, Group};
 use stator_environment::{DiskError, InFlight, RaftLog, ReplicaLogState};
 use stator_item::{NodeId, PartitionId, ReplicaId, TableId};
@@ -244,12 +244,4 @@ impl Host {
             replica.close().await;
         }
     }
-}
-
-pub(crate) fn voters(members: &[Member]) -> impl Iterator<Item = (ReplicaId, NodeId)> {
-    members.iter().filter(|member| member.role == Role::Voter).map(|member| (member.replica, member.node))
-}
-
-pub(crate) fn learners(members: &[Member]) -> impl Iterator<Item = (ReplicaId, NodeId)> {
-    members.iter().filter(|member| member.role == Role::Learner).map(|member| (member.replica, member.node))
 }

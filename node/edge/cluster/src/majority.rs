@@ -1,7 +1,7 @@
 //! Which groups have no majority among the nodes that this one hears.
 
-use crate::{host::voters, node::Node};
-use stator_catalog::{Catalog, Member, PartitionDescription, cluster::name_nodes, placement::has_majority};
+use crate::node::Node;
+use stator_catalog::{Catalog, Member, PartitionDescription, cluster::name_nodes, placement::has_majority, voters};
 use stator_item::{NodeId, PartitionId};
 use std::{collections::BTreeSet, fmt};
 

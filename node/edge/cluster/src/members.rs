@@ -3,9 +3,9 @@
 use crate::{
     catalog::{Answer, wake},
     door::Deadline,
-    host::{Host, learners, voters},
+    host::Host,
 };
-use stator_catalog::{Member, placement::target};
+use stator_catalog::{Member, learners, placement::target, voters};
 use stator_consensus::{ConsensusError, Group};
 use stator_item::NodeId;
 use stator_mutants::Mutant;
