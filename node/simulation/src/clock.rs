@@ -38,8 +38,9 @@ impl Pace {
 }
 
 impl SimulatedClock {
-    pub fn new(rate: f64) -> SimulatedClock {
-        let shown = ELAPSED_AT_START;
+    /// One that is right now, so long after the world's start.
+    pub fn new(since_start: Duration, rate: f64) -> SimulatedClock {
+        let shown = ELAPSED_AT_START + since_start;
         SimulatedClock { pace: Mutex::new(Pace { at: Instant::now(), shown, rate }), wall_offset_ms: Mutex::new(0) }
     }
 

@@ -128,7 +128,7 @@ impl Cluster {
         let directory = u128::from(self.world.throw(crate::world::Dice::throw));
         let machine = Machine {
             disk: Disk::new(self.world.clone(), self.flush_most),
-            clock: Arc::new(SimulatedClock::new(rate)),
+            clock: Arc::new(SimulatedClock::new(self.world.now(), rate)),
             directory,
             starts: 0,
             process: None,

@@ -3,6 +3,8 @@
 use super::stage::{AMPLE, Stage};
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
+use stator_catalog::Change;
+use stator_cluster::Node;
 use std::time::Duration;
 
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -55,6 +57,11 @@ pub async fn becomes(stage: &Stage, operation: Operation, body: Json, is_so: imp
 pub async fn unrefused(stage: &Stage, operation: Operation, body: Json, words: &str) -> Option<String> {
     let answer = ask_until(stage, operation, &body, |status, _| status < 500).await.to_string();
     (!answer.contains(words)).then(|| format!("{operation:?} is not refused with {words:?}: {answer:.300}"))
+}
+
+/// Changes the catalog, past the API.
+pub async fn change(node: &Node, change: Change) {
+    node.change(change, node.deadline(AMPLE)).await.expect("the catalog has a majority");
 }
 
 /// Makes a table, on demand unless it says otherwise, and waits until it has its replicas. It is the stage's table then.

@@ -2,6 +2,7 @@
 
 use super::{
     Played,
+    asking::change,
     operators::has_three_everywhere,
     stage::{AMPLE, ELECTED_WITHIN, HOLDERS, Leadership, Stage, never_quiescent, play},
 };
@@ -40,15 +41,15 @@ pub(super) fn late_plan(seed: u64) -> Played {
     play(seed, never_quiescent(), async |stage| {
         let mut played = Played::default();
         let (node, partition) = (stage.cluster.node(HOLDERS[0]).expect("it runs"), stage.partition_of(PK));
-        let members = || node.catalog().partition(partition).expect("the table has it").members.clone();
         assert_eq!(stage.cluster.remove(HOLDERS[2]).await, Ok(()));
         stage.catalog_becomes("two nodes", |catalog| catalog.joined_nodes().count() == 2).await;
-        let former = members();
+        let former = members_of(&node, partition);
         stage.cluster.add(1.0).await.expect("a new node");
         stage.catalog_becomes("groups of three", has_three_everywhere).await;
         stage.settled(PK).await;
         let answer = node.change_members(partition, &former).await;
-        played.note(answer.is_ok().then(|| format!("the group has {former:?}, and the catalog says {:?}", members())));
+        let listed = members_of(&node, partition);
+        played.note(answer.is_ok().then(|| format!("the group has {former:?}, and the catalog says {listed:?}")));
         played
     })
 }
@@ -62,10 +63,6 @@ fn slow_placement() -> AllSettings {
 
 fn members_of(node: &Node, partition: PartitionId) -> Vec<Member> {
     node.catalog().partition(partition).expect("the table has it").members.clone()
-}
-
-async fn tell(node: &Node, change: Change) {
-    node.change(change, node.deadline(AMPLE)).await.expect("the catalog has a majority");
 }
 
 /// Asks until the group has these members. `false`: the catalog's leader has ended the plan meanwhile.
@@ -89,7 +86,7 @@ pub(super) fn late_report(seed: u64) -> Played {
         // The group goes there and back, and with every other seed there again. The catalog hears of it only then.
         for (epoch, members) in (plan.epoch..plan.epoch + 2 + seed % 2).zip([plan.members, former].iter().cycle()) {
             if epoch > plan.epoch {
-                tell(&node, Change::ReversePlan { partition, epoch: epoch - 1 }).await;
+                change(&node, Change::ReversePlan { partition, epoch: epoch - 1 }).await;
             }
             if !brings_about(stage, &node, partition, members).await {
                 return played;
@@ -99,7 +96,7 @@ pub(super) fn late_report(seed: u64) -> Played {
         // The last but one comes first.
         reports.rotate_right(2);
         for report in reports {
-            tell(&node, report).await;
+            change(&node, report).await;
         }
         stage.catalog_becomes("the plan's end", |_| true).await;
         played.note(differing_members(&stage.cluster).pop());
@@ -111,16 +108,10 @@ pub(super) fn late_report(seed: u64) -> Played {
 pub(super) fn deposed_reporter(seed: u64) -> Played {
     play(seed, slow_placement(), async |stage| {
         let mut played = Played::default();
-        let late_ms = stage.now().as_millis() as i64;
         stage.grow_to_five().await;
         // Members are asked in the order of their nodes.
         let (deposed, asker, partition) = (HOLDERS[0], NodeId(5), stage.partition_of(PK));
         let node = stage.cluster.node(asker).expect("it runs");
-        // A machine's clock begins when the machine is made, and one that is far behind leads nothing.
-        for id in [NodeId(4), asker] {
-            stage.cluster.jump(id, late_ms);
-        }
-        assert!(stage.comes(AMPLE, |_| node.impairments.of(asker).is_empty()).await, "its clock stays wrong");
         stage.lead_on(PartitionId::CATALOG, asker).await;
         let leadership = stage.lead_on(partition, deposed).await;
         let (former, plan) = (members_of(&node, partition), stage.plan_move(PK, [2, 3, 4]).await);
@@ -132,7 +123,7 @@ pub(super) fn deposed_reporter(seed: u64) -> Played {
         if !brings_about(stage, &node, partition, &plan.members).await {
             return played;
         }
-        tell(&node, Change::ReversePlan { partition, epoch: plan.epoch }).await;
+        change(&node, Change::ReversePlan { partition, epoch: plan.epoch }).await;
         let answer = node.change_members(partition, &former).await;
         played.note(answer.ok().and_then(|()| other_members(&stage.cluster, partition, &former)));
         // The group cannot go back to a member that it does not hear, so it goes on.

@@ -2,7 +2,7 @@
 
 use super::{
     Played,
-    asking::{becomes, done, make_streamed, number, unequal},
+    asking::{becomes, change, done, make_streamed, number, unequal},
     stage::{AMPLE, HOLDERS, Stage, never_quiescent, play},
 };
 use crate::functions::{BROKEN, SOUND, arn};
@@ -16,9 +16,9 @@ const TABLE: &str = "streamed";
 /// Between two writes of a table with little load.
 const LULL: Duration = Duration::from_millis(200);
 
-async fn change(stage: &Stage, change: MappingChange) {
+async fn change_mapping(stage: &Stage, of_mapping: MappingChange) {
     let node = HOLDERS.into_iter().find_map(|id| stage.cluster.node(id)).expect("a node is up");
-    node.change(Change::Mapping(Box::new(change)), node.deadline(AMPLE)).await.expect("the change is made");
+    change(&node, Change::Mapping(Box::new(of_mapping))).await;
 }
 
 async fn becomes_state(stage: &Stage, id: MappingId, state: Option<MappingState>) {
@@ -32,8 +32,11 @@ async fn map(stage: &Stage, number: u128, starting: StartingPosition, settings: 
     let (id, table) = (MappingId::of_random(number), stage.table);
     let catalog = stage.cluster.newest_catalog().expect("a node is up");
     let stream = catalog.table(TABLE).and_then(|table| table.stream()).expect("it has a stream").label;
-    change(stage, MappingChange::Create { id, table, stream, starting, settings, enabled: true, tags: [].into() })
-        .await;
+    change_mapping(
+        stage,
+        MappingChange::Create { id, table, stream, starting, settings, enabled: true, tags: [].into() },
+    )
+    .await;
     becomes_state(stage, id, Some(MappingState::Enabled)).await;
     id
 }
@@ -124,13 +127,13 @@ pub(super) fn ends_of_a_trigger(seed: u64) -> Played {
         write(stage, 0..2).await;
         let id = map(stage, 1, StartingPosition::Latest, settings.clone()).await;
         write(stage, 2..4).await;
-        change(stage, MappingChange::Update { id, settings: settings.clone(), enabled: Some(false) }).await;
+        change_mapping(stage, MappingChange::Update { id, settings: settings.clone(), enabled: Some(false) }).await;
         becomes_state(stage, id, Some(MappingState::Disabled)).await;
         write(stage, 4..6).await;
         played.note(unequal("a disabled trigger has brought", seen(stage, SOUND, 3).await, vec![2, 3]));
-        change(stage, MappingChange::Update { id, settings: settings.clone(), enabled: Some(true) }).await;
+        change_mapping(stage, MappingChange::Update { id, settings: settings.clone(), enabled: Some(true) }).await;
         played.note(unequal("enabled again, it has brought", seen(stage, SOUND, 5).await, vec![2, 3, 4, 5]));
-        change(stage, MappingChange::Delete { id }).await;
+        change_mapping(stage, MappingChange::Delete { id }).await;
         becomes_state(stage, id, None).await;
         write(stage, 6..8).await;
         // The next one begins where it is made, and ends with its stream.

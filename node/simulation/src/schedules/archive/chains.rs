@@ -57,7 +57,7 @@ pub(in crate::schedules) fn roll_over(seed: u64) -> Played {
         let mut held: Vec<(u64, u64, Items)> = vec![(0, u64::MAX, story.items.clone())];
         while story.chains().iter().filter(|chain| chain.until_ms().is_some()).count() < 2 {
             ensure(held.len() < 1_000, || format!("chains do not end: {:?}", story.chains()))?;
-            let begun_ms = story.slowest_ms();
+            let begun_ms = story.now_ms();
             story.write(1).await?;
             held.last_mut().expect("it begins with one").1 = story.now_ms() + AHEAD_MS;
             held.push((begun_ms, u64::MAX, story.items.clone()));
@@ -95,7 +95,7 @@ pub(in crate::schedules) fn restore_at_roll_over(seed: u64) -> Played {
         let controller = story.controller().await?;
         let ahead = story.stage.others(controller)[0];
         sleep(Duration::from_secs(2)).await;
-        let (source, target) = (Source::Time(story.slowest_ms() + 390), story.target());
+        let (source, target) = (Source::Time(story.now_ms() + 390), story.target());
         story.stage.cluster.jump(ahead, 400);
         let restore = super::of_backups(BackupCall::Restore { source, target: target.clone() });
         let answer = story.ask_through(ahead, &restore).await;

@@ -87,12 +87,6 @@ impl Story<'_> {
         right_wall_ms(self.stage.now())
     }
 
-    /// By the clock that is furthest behind. A machine's begins when the machine is made, some milliseconds after the first.
-    pub fn slowest_ms(&self) -> u64 {
-        let running = HOLDERS.into_iter().filter_map(|id| self.stage.cluster.node(id));
-        running.map(|node| node.environment().clock.wall_ms()).fold(self.now_ms(), u64::min)
-    }
-
     pub async fn until(&self, what: &str, is_so: impl Fn(&Story<'_>) -> bool) -> Told {
         let by = self.stage.now() + AMPLE;
         while !is_so(self) {
