@@ -113,6 +113,17 @@ impl ExportTable {
         self.request.time_ms.is_none()
     }
 
+    /// Clients are told `EarliestRestorableDateTime` in whole seconds. A time from there up to `earliest_ms` stands for that moment.
+    pub fn fit_into_window(&mut self, earliest_ms: u64) {
+        let begin_ms = match &mut self.request.incremental {
+            Some(incremental) => Some(&mut incremental.from_ms),
+            None => self.request.time_ms.as_mut(),
+        };
+        if let Some(begin_ms) = begin_ms.filter(|begin_ms| **begin_ms / 1_000 == earliest_ms / 1_000) {
+            *begin_ms = earliest_ms.max(*begin_ms);
+        }
+    }
+
     /// What the catalog is told. `random` makes the id, and the token if the client sent none. `cut_ms`: the moment that stands for now.
     pub fn change(&self, random: u128, cut_ms: u64) -> Change {
         let mut request = self.request.clone();

@@ -9,12 +9,15 @@ use stator_api::{
 use stator_catalog::Outcome;
 
 pub(super) async fn start(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
-    let input = ExportTable::parse(handler.body)?;
+    let mut input = ExportTable::parse(handler.body)?;
     let mut cut_ms = handler.gateway.environment.clock.wall_ms();
     // Without a table the catalog is asked all the same: it may know the token.
     if let Some(table) = handler.find_table(&input.table).await? {
         input.check(&table)?;
         know_recovery(handler, &table).await?;
+        if let Some(earliest_ms) = handler.gateway.tables.catalog().archive.earliest_ms(table.id, cut_ms) {
+            input.fit_into_window(earliest_ms);
+        }
         if input.is_of_now() && handler.newest_catalog().await.archive.recovery_days.contains_key(&table.id) {
             let cut = handler.archive()?.cut_now(table.id).await;
             cut_ms = cut.map_err(|error| refusal(handler, error, ""))?.at_ms;

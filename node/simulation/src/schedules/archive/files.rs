@@ -87,9 +87,9 @@ impl Story<'_> {
         Ok(ended)
     }
 
-    async fn begin_export(&self, bucket: &str) -> Json {
+    async fn begin_export(&self, bucket: &str, options: Json) -> Json {
         let table = done(self.stage, Api::DescribeTable, json!({"TableName": Stage::TABLE})).await;
-        let export = json!({"TableArn": table["Table"]["TableArn"], "S3Bucket": bucket});
+        let export = with(options, json!({"TableArn": table["Table"]["TableArn"], "S3Bucket": bucket}));
         json!({"ExportArn": done(self.stage, Api::ExportTableToPointInTime, export).await["ExportDescription"]["ExportArn"]})
     }
 
@@ -125,13 +125,15 @@ pub(crate) fn dying_exporter(seed: u64) -> Played {
     tell(seed, small(), async |story| {
         story.stores.buckets.make(BUCKET);
         story.recover().await?;
+        let earliest = json!({"ExportTime": story.window().await?.0 / 1_000});
+        story.has_exported(story.begin_export(BUCKET, earliest).await, &story.items).await?;
         for step in 0..4 {
-            let (export, expected) = (story.begin_export(BUCKET).await, story.items.clone());
+            let (export, expected) = (story.begin_export(BUCKET, json!({})).await, story.items.clone());
             story.lose_controller(Duration::from_millis(40 * step + seed % 40)).await?;
             story.write(KEYS / 2).await?;
             story.has_exported(export, &expected).await?;
         }
-        let export = story.begin_export("missing").await;
+        let export = story.begin_export("missing", json!({})).await;
         story.ends((Api::DescribeExport, export), json!({"FailureCode": "S3NoSuchBucket"})).await.map(drop)
     })
 }
@@ -208,7 +210,7 @@ pub(crate) fn failing_bucket(seed: u64) -> Played {
                 let is_met = !call.is_write || tokio::time::Instant::now() < until;
                 (is_met && call.key.starts_with("AWSDynamoDB/")).then_some(trouble)
             });
-            let (export, expected) = (story.begin_export(BUCKET).await, story.items.clone());
+            let (export, expected) = (story.begin_export(BUCKET, json!({})).await, story.items.clone());
             story.write(KEYS / 2).await?;
             story.has_exported(export, &expected).await?;
             story.stores.heal();

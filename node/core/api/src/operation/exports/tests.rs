@@ -62,6 +62,22 @@ fn what_cannot_be_exported_is_refused_at_once() {
 }
 
 #[test]
+fn the_second_in_which_the_window_begins_is_inside() {
+    let times = |members: Json| {
+        let mut input = ExportTable::parse(&body(members)).unwrap();
+        input.fit_into_window(7_500);
+        (input.request.incremental.map(|incremental| incremental.from_ms), input.request.time_ms)
+    };
+    assert_eq!(times(json!({})), (None, None));
+    for (asked_s, taken_ms) in [(6.875, 6_875), (7.0, 7_500), (7.75, 7_750), (8.0, 8_000)] {
+        assert_eq!(times(json!({"ExportTime": asked_s})), (None, Some(taken_ms)));
+        let period = json!({"ExportFromTime": asked_s, "ExportToTime": 1_000});
+        let incremental = json!({"ExportType": "INCREMENTAL_EXPORT", "IncrementalExportSpecification": period});
+        assert_eq!(times(incremental), (Some(taken_ms), Some(1_000_000)));
+    }
+}
+
+#[test]
 fn a_description_tells_what_was_asked_for_and_no_more() {
     let filter = json!({"FilterExpression": "#a = :a", "ExpressionAttributeNames": {"#a": "a"}, "ExpressionAttributeValues": {":a": {"N": "1"}}});
     let Change::Export(change) =
