@@ -3,17 +3,28 @@
 
 use crate::{clock, cluster::Cluster, functions, strong_door, wire, world::World};
 use bytes::Bytes;
+use serde_json::{Value as Json, json};
+use stator_api::Operation as Api;
 use stator_catalog::{BillingSpec, Change, TableSpec, TableStatus};
+use stator_environment::Environment;
 use stator_gateway::Gateway;
 use stator_item::{NodeId, TableId};
 use stator_workloads::{BoxFuture, Operation, Outcome, Surroundings, client::Failure};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 /// How long a client waits for an answer: a little longer than a node tries.
 const CLIENT_WAIT: Duration = Duration::from_secs(5);
 /// How long a node tries.
 pub const NODE_WAIT: Duration = Duration::from_secs(4);
+/// Looks at something that has to come about, and the time between two.
+pub(crate) const LOOKS_MAX: usize = 800;
+pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Of a scan of a whole table.
+const PAGES_MAX: usize = 1_000;
+
+/// A request that a node works on: status and body of its answer.
+pub type Begun = oneshot::Receiver<(u16, Vec<u8>)>;
 
 pub struct Client {
     pub cluster: Arc<Cluster>,
@@ -55,13 +66,8 @@ impl Client {
         let gateway =
             self.cluster.node(id).and_then(|node| strong_door::gateway_for(&node, &operation)).unwrap_or(gateway);
         let (api, body) = wire::request(&operation);
-        let (sender, receiver) = oneshot::channel();
-        let answering = async move {
-            // The client may have gone.
-            let _ = sender.send(gateway.ask(api, Bytes::from(body)).await);
-        };
-        environment.tasks.spawn("request", Box::pin(answering));
-        let outcome = match tokio::time::timeout(CLIENT_WAIT, receiver).await {
+        let begun = spawn_request(&environment, gateway, api, Bytes::from(body));
+        let outcome = match tokio::time::timeout(CLIENT_WAIT, begun).await {
             Ok(Ok((status, body))) => wire::outcome(&operation, status, &body),
             Ok(Err(_)) => Err(Failure::Unknown("connection reset".to_owned())),
             Err(_) => Err(Failure::Unknown("no answer".to_owned())),
@@ -99,6 +105,68 @@ impl Surroundings for World {
     fn sleep(&self, duration: Duration) -> BoxFuture<'_, ()> {
         Box::pin(tokio::time::sleep(duration))
     }
+}
+
+/// Hands a request to a node, which works on it as a task of its own; `None`: it does not run.
+pub(crate) fn begin(cluster: &Cluster, through: NodeId, operation: Api, body: &Json) -> Option<Begun> {
+    let (gateway, environment) = (cluster.gateway(through)?, cluster.environment(through)?);
+    Some(spawn_request(&environment, gateway, operation, Bytes::from(body.to_string())))
+}
+
+fn spawn_request(environment: &Environment, gateway: Arc<Gateway>, operation: Api, body: Bytes) -> Begun {
+    let (sender, receiver) = oneshot::channel();
+    let answering = async move {
+        // Whoever asked may have given up.
+        let _ = sender.send(gateway.ask(operation, body).await);
+    };
+    environment.tasks.spawn("request", Box::pin(answering));
+    receiver
+}
+
+/// Asks the node at that place among all, counted round. `None`: it is down, or did not answer.
+pub(crate) async fn ask(cluster: &Cluster, at: usize, operation: Api, body: &Json) -> Option<(u16, Json)> {
+    let nodes = cluster.nodes();
+    let begun = begin(cluster, nodes[at % nodes.len()], operation, body)?;
+    let (status, said) = tokio::time::timeout(CLIENT_WAIT, begun).await.ok()?.ok()?;
+    Some((status, serde_json::from_slice(&said).expect("replies are JSON")))
+}
+
+/// Asks one node after the other until one says what is wanted.
+pub(crate) async fn until<T>(
+    cluster: &Cluster,
+    (operation, body): (Api, Json),
+    wanted: impl Fn(u16, &Json) -> Option<T>,
+) -> Result<T, String> {
+    let mut last = (0, Json::Null);
+    for at in 0..LOOKS_MAX {
+        if let Some(said) = ask(cluster, at, operation, &body).await {
+            last = said;
+            if let Some(found) = wanted(last.0, &last.1) {
+                return Ok(found);
+            }
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Err(format!("{}: {operation:?} never says what it shall: {last:?}", cluster.place.region))
+}
+
+/// The answer, once the request has succeeded.
+pub(crate) async fn done(cluster: &Cluster, operation: Api, body: Json) -> Result<Json, String> {
+    until(cluster, (operation, body), |status, said| (status == 200).then(|| said.clone())).await
+}
+
+/// All items of a table, read strongly, each as its JSON.
+pub(crate) async fn scan(cluster: &Cluster, table: &str) -> Result<BTreeSet<String>, String> {
+    let (mut items, mut scan) = (BTreeSet::new(), json!({"TableName": table, "ConsistentRead": true}));
+    for _ in 0..PAGES_MAX {
+        let mut page = done(cluster, Api::Scan, scan.clone()).await?;
+        items.extend(page["Items"].as_array().into_iter().flatten().map(Json::to_string));
+        match page["LastEvaluatedKey"].take() {
+            Json::Null => return Ok(items),
+            key => scan["ExclusiveStartKey"] = key,
+        }
+    }
+    Err(format!("a scan of {table} in {} has no end", cluster.place.region))
 }
 
 /// Makes a table and waits until it is active.

@@ -292,6 +292,17 @@ pub fn heal(cluster: &Arc<Cluster>) {
     }
 }
 
+/// Waits for something when all faults are over. A node whose disk failed last may stop only meanwhile, and is started again.
+pub async fn while_healing<F: Future>(cluster: &Arc<Cluster>, awaited: F) -> F::Output {
+    let mut awaited = std::pin::pin!(awaited);
+    loop {
+        match tokio::time::timeout(Duration::from_millis(500), &mut awaited).await {
+            Ok(output) => return output,
+            Err(_) => heal(cluster),
+        }
+    }
+}
+
 /// Breaks and heals, as planned.
 pub async fn torment(cluster: Arc<Cluster>, faults: &[Planned]) {
     for planned in faults {

@@ -8,12 +8,14 @@ pub mod cluster;
 pub mod disk;
 pub mod faults;
 pub mod functions;
+mod limits;
 pub mod lines;
 #[cfg(debug_assertions)]
 pub mod mutants;
 pub mod network;
 pub mod regions;
 pub mod replicas;
+mod round_trip;
 pub mod run;
 pub mod schedules;
 pub mod shrink;

@@ -5,6 +5,7 @@ pub(crate) mod neighbour;
 pub(crate) mod troubles;
 
 use crate::{
+    client::{LOOK_EVERY, LOOKS_MAX, ask, until},
     cluster::{Cluster, Place},
     lines::Lines,
     network::{Weather, Wires},
@@ -27,8 +28,6 @@ const SHARED: u64 = 3;
 const OWN: u64 = 2;
 /// Items that are there before the table has replicas.
 const BEFORE: usize = 30;
-/// Looks at something that has to come about, a quarter of a second apart.
-const LOOKS_MAX: usize = 800;
 
 /// By how much a clock is ahead that is very wrong.
 const HOURS_MS: i64 = 6 * 3_600_000;
@@ -91,30 +90,10 @@ impl Regions {
     async fn until<T>(
         &self,
         region: usize,
-        (operation, body): (Operation, Json),
+        request: (Operation, Json),
         wanted: impl Fn(u16, &Json) -> Option<T>,
     ) -> Result<T, String> {
-        let mut last = (0, Json::Null);
-        for at in 0..LOOKS_MAX {
-            if let Some(said) = self.ask(region, at, operation, &body).await {
-                last = said;
-                if let Some(found) = wanted(last.0, &last.1) {
-                    return Ok(found);
-                }
-            }
-            tokio::time::sleep(Duration::from_millis(250)).await;
-        }
-        Err(format!("{}: {operation:?} never says what it shall: {last:?}", NAMES[region]))
-    }
-
-    /// `None`: the node is down, or did not answer.
-    async fn ask(&self, region: usize, node: usize, operation: Operation, body: &Json) -> Option<(u16, Json)> {
-        let cluster = &self.clusters[region];
-        let nodes = cluster.nodes();
-        let gateway = cluster.gateway(nodes[node % nodes.len()])?;
-        let asked = gateway.ask(operation, body.to_string().into_bytes().into());
-        let (status, said) = tokio::time::timeout(Duration::from_secs(6), asked).await.ok()?;
-        Some((status, serde_json::from_slice(&said).expect("replies are JSON")))
+        until(&self.clusters[region], request, wanted).await
     }
 
     /// Makes the table in the first region, with some items.
@@ -185,7 +164,7 @@ impl Regions {
                 }
                 _ => (Operation::DeleteItem, json!({"TableName": "table", "Key": key}), 0),
             };
-            let said = self.ask(region, node as usize, operation, &body).await;
+            let said = ask(&self.clusters[region], node as usize, operation, &body).await;
             if is_own {
                 match said {
                     Some((200, _)) => drop(left.insert(pk, Some(leaves))),
@@ -279,7 +258,7 @@ impl Regions {
             if classes.iter().all(|class| *class == classes[0]) {
                 break;
             }
-            tokio::time::sleep(Duration::from_millis(250)).await;
+            tokio::time::sleep(LOOK_EVERY).await;
         }
         if classes.iter().any(|class| *class != classes[0]) {
             return Err(format!("the regions keep different classes: {classes:?}"));
@@ -313,7 +292,7 @@ impl Regions {
             if found.iter().all(|items| *items == found[0]) {
                 return Ok(found.remove(0));
             }
-            tokio::time::sleep(Duration::from_millis(250)).await;
+            tokio::time::sleep(LOOK_EVERY).await;
         }
         Err(format!("the regions never become equal: {found:?}"))
     }

@@ -4,10 +4,12 @@ use crate::{
     archive::{leftovers, note_failures},
     client::Client,
     cluster::Cluster,
-    faults::{Kind, Planned, heal, torment},
+    faults::{Kind, Planned, heal, torment, while_healing},
+    limits::{lift, limit},
     network::{Weather, Wires},
     regions::neighbour::Neighbour,
     replicas::{compare, damage, differences},
+    round_trip::round_trip,
     successors::{favour_returners, hand_round},
     surroundings::RunSurroundings,
     swarm::{Mix, mix},
@@ -16,7 +18,7 @@ use crate::{
 use parking_lot::Mutex;
 use stator_catalog::{Acceleration, AcceleratorChange, Change, Promise};
 use stator_jobs::AllSettings;
-use stator_workloads::{Counts, History, Session, Workload, judge, make_tables};
+use stator_workloads::{Counts, History, Session, Workload, judge, make_tables, restore};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -203,14 +205,21 @@ async fn prepare(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) 
         for (table, promise) in running.workload.promises() {
             accelerate(cluster, table, asked(promise)).await?;
         }
+    }
+    for table in tables(workloads) {
+        if let Some(units) = mix.limit {
+            limit(cluster, &table, units).await?;
+        }
         if mix.is_accelerated {
             // What is strongly consistent stays so, from memory, too.
-            for (table, _) in running.workload.tables() {
-                accelerate(cluster, table, Promise::Strong).await?;
-            }
+            accelerate(cluster, table, Promise::Strong).await?;
         }
     }
     Ok(())
+}
+
+fn tables(workloads: &[Arc<Running>]) -> impl Iterator<Item = String> {
+    workloads.iter().flat_map(|running| running.workload.tables()).map(|(table, _)| table)
 }
 
 /// Clients work while the cluster grows and is broken; then it heals.
@@ -228,6 +237,9 @@ async fn live(
             clients.push(tokio::spawn(work(running.clone(), session, world.clone(), over.clone())));
         }
     }
+    let restored = workloads.iter().find(|running| running.workload.name() == restore::NAME);
+    let exported = restored.and_then(|running| running.workload.tables().pop());
+    let trip = exported.map(|(table, _)| tokio::spawn(round_trip(cluster.clone(), table)));
     let here = async {
         let broken = grow_and_break(cluster, mix).await;
         over.store(true, Ordering::Relaxed);
@@ -241,6 +253,12 @@ async fn live(
     tokio::try_join!(here, there)?;
     for client in clients {
         client.await.map_err(|error| format!("a client ended: {error}"))?;
+    }
+    for table in tables(workloads).filter(|_| mix.limit.is_some()) {
+        while_healing(cluster, lift(cluster, &table)).await?;
+    }
+    if let Some(trip) = trip {
+        while_healing(cluster, trip).await.map_err(|error| format!("the round trip ended: {error}"))??;
     }
     Ok(())
 }
@@ -420,12 +438,14 @@ async fn read_last(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) -> Result
     let world = &cluster.world;
     for (at, running) in workloads.iter().enumerate() {
         let session = session(cluster, running, at, LAST_READER);
-        let healed_by = world.now() + HEALED_WITHIN;
+        // Its last reads restore up to ten tables, each in several passes over hundreds of tiny files.
+        let within = if running.workload.name() == restore::NAME { 3 * HEALED_WITHIN } else { HEALED_WITHIN };
+        let healed_by = world.now() + within;
         while let Err(failure) = running.workload.last_reads(&session).await {
             if world.now() > healed_by {
                 let name = running.workload.name();
                 return Err(format!(
-                    "{name}: not all could be read within a minute after everything healed: {failure:?}\n{}",
+                    "{name}: not all could be read within {within:?} after everything healed: {failure:?}\n{}",
                     standing(cluster).await
                 ));
             }

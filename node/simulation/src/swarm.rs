@@ -7,6 +7,7 @@ use crate::{
     world::Dice,
 };
 use stator_jobs::AllSettings;
+use stator_replica::Throttling;
 use std::time::Duration;
 
 /// The first so many workloads of all; those that came later have dice of their own.
@@ -45,6 +46,8 @@ pub struct Mix {
     pub hands_round: bool,
     /// Whether a workload's global table, if one has any, gets a replica in another region.
     pub has_neighbour: bool,
+    /// Units a second that tables are held to while the cluster is broken; `None`: capacity is not enforced.
+    pub limit: Option<u64>,
     /// `None`: no workload uses the archive.
     pub archive: Option<ArchiveSetup>,
 }
@@ -54,6 +57,16 @@ impl Mix {
     pub fn is_time_steady(&self) -> bool {
         let sets_clock = |planned: &Planned| matches!(planned.fault, Fault::Jump(..) | Fault::WrongMonth(_));
         self.clock_rates.iter().all(|rate| *rate == 1.0) && !self.faults.iter().any(sets_clock)
+    }
+
+    /// Clients ask for about a hundred units a second. Tables that come and go could not be limited.
+    fn with_limit(mut self, dice: &mut Dice) -> Mix {
+        let mut workloads = self.workloads.iter().filter_map(|name| stator_workloads::by_name(name, ""));
+        if dice.chance(150) && !workloads.any(|workload| workload.changes_tables()) {
+            self.limit = Some(5 + dice.below(100));
+            self.cluster.replica.throttling = Throttling::Enforce;
+        }
+        self
     }
 
     /// Only a run that was asked for the workload `restore` has it, with dice of its own.
@@ -111,8 +124,10 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
         favours_returners: later.chance(400),
         hands_round: later.chance(150),
         has_neighbour: later.chance(400),
+        limit: None,
         archive: None,
     }
+    .with_limit(&mut later)
     .with_archive(seed, settings)
 }
 

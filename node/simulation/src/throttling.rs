@@ -1,7 +1,7 @@
 //! Tables held to their capacity, in a cluster whose leader dies: what is throttled has no effect, no more passes than was
 //! earned, and what was earned passes, though only one partition of three is asked.
 //!
-//! The swarm's workloads know no capacity, so this is a scenario of its own.
+//! The swarm meets limits, too (`limits.rs`), but cannot tell what should have passed.
 
 use crate::{client::create, cluster::Cluster, faults::heal, run::runtime};
 use parking_lot::Mutex;

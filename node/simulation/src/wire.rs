@@ -167,7 +167,7 @@ fn key(name: &str, kind: &str) -> Json {
     json!({"AttributeName": name, "KeyType": kind})
 }
 
-fn create_table(table: &str, shape: Shape) -> Json {
+pub(crate) fn create_table(table: &str, shape: Shape) -> Json {
     let (mut attributes, mut keys) = (vec![attribute("pk", "S")], vec![key("pk", "HASH")]);
     if shape.has_sort_key() {
         attributes.push(attribute("sk", "N"));

@@ -3,22 +3,19 @@
 //! The workload's judge needs to know nothing of regions. A write of the other region takes effect here at some later moment, or never if
 //! it loses: exactly what a history says of a write whose outcome is unknown.
 
-use super::{LOOKS_MAX, NAMES, Regions, place};
+use super::{NAMES, Regions, place};
 use crate::{
-    client::Client,
+    client::{Client, LOOK_EVERY, LOOKS_MAX, scan},
     cluster::Cluster,
     faults::heal,
     network::{Weather, Wires},
     replicas::damage,
     world::World,
 };
-use serde_json::{Value as Json, json};
-use stator_api::Operation as Api;
 use stator_item::NodeId;
 use stator_jobs::AllSettings;
 use stator_workloads::{BoxFuture, Failure, Operation, Outcome, Session, Workload};
 use std::{
-    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -31,8 +28,6 @@ const HERE: usize = 0;
 const THERE: usize = 1;
 /// Between two things that happen there, at most. Each write makes the search for an order harder, so there are few.
 const PAUSE_MOST: Duration = Duration::from_millis(1_500);
-/// Of a scan. A workload's table has fewer items.
-const PAGES_MAX: usize = 1_000;
 
 pub struct Neighbour {
     regions: Regions,
@@ -104,26 +99,13 @@ impl Neighbour {
         for _ in 0..LOOKS_MAX {
             // A node whose disk failed last may have stopped only now.
             heal(&self.regions.clusters[HERE]);
-            let (here, there) = (self.items(HERE).await?, self.items(THERE).await?);
+            let (here, there) =
+                (scan(&self.regions.clusters[HERE], &self.table).await?, scan(self.there(), &self.table).await?);
             let Some(item) = here.symmetric_difference(&there).next() else { return Ok(()) };
             lone = Some(format!("only {} has {item:.300}", NAMES[usize::from(there.contains(item))]));
-            sleep(Duration::from_millis(250)).await;
+            sleep(LOOK_EVERY).await;
         }
         Err(format!("the regions never become equal: {}", lone.unwrap_or_default()))
-    }
-
-    async fn items(&self, region: usize) -> Result<BTreeSet<String>, String> {
-        let (mut items, mut scan) = (BTreeSet::new(), json!({"TableName": self.table, "ConsistentRead": true}));
-        for _ in 0..PAGES_MAX {
-            let answered = |status: u16, said: &Json| (status == 200).then(|| said.clone());
-            let mut page = self.regions.until(region, (Api::Scan, scan.clone()), answered).await?;
-            items.extend(page["Items"].as_array().into_iter().flatten().map(Json::to_string));
-            match page["LastEvaluatedKey"].take() {
-                Json::Null => return Ok(items),
-                key => scan["ExclusiveStartKey"] = key,
-            }
-        }
-        Err(format!("a scan in {} has no end", NAMES[region]))
     }
 
     /// Waits until the rows there are sound: its global indexes follow a little later.
@@ -132,7 +114,7 @@ impl Neighbour {
             if damage(self.there()).is_empty() {
                 return Ok(());
             }
-            sleep(Duration::from_millis(250)).await;
+            sleep(LOOK_EVERY).await;
         }
         Err(format!("rows of the other region are damaged: {}", damage(self.there()).join("; ")))
     }

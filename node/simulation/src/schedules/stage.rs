@@ -1,8 +1,12 @@
 //! What schedules play on: nodes with a table of two partitions on three of them, and a hand on everything.
 
 use super::Played;
-use crate::{client::create_table, cluster::Cluster, run::runtime, stores::Stores};
-use bytes::Bytes;
+use crate::{
+    client::{Begun, begin, create_table},
+    cluster::Cluster,
+    run::runtime,
+    stores::Stores,
+};
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::{Catalog, Change, MembershipPlan, MembershipProposal, Outcome, Role};
@@ -14,7 +18,6 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::sync::oneshot;
 
 /// Whatever must come about at all has come about by then, in simulated time.
 pub const AMPLE: Duration = Duration::from_secs(120);
@@ -45,9 +48,6 @@ pub struct Leadership {
 
 /// An answer of the API: status and body.
 pub type Answer = (u16, Json);
-
-/// A request that a node works on.
-pub type Begun = oneshot::Receiver<(u16, Vec<u8>)>;
 
 /// Plays on a cluster of three that is dissolved afterwards. What breaks in the nodes, or never comes about, is broken as well.
 pub fn play(seed: u64, settings: AllSettings, schedule: impl AsyncFnOnce(&mut Stage) -> Played) -> Played {
@@ -232,14 +232,7 @@ impl Stage {
 
     /// Hands a request to a node; `None`: it does not run.
     pub fn begin(&self, through: NodeId, operation: Operation, body: Json) -> Option<Begun> {
-        let (gateway, environment) = (self.cluster.gateway(through)?, self.cluster.environment(through)?);
-        let (sender, receiver) = oneshot::channel();
-        let answering = async move {
-            // Whoever asked may have given up.
-            let _ = sender.send(gateway.ask(operation, Bytes::from(body.to_string())).await);
-        };
-        environment.tasks.spawn("request", Box::pin(answering));
-        Some(receiver)
+        begin(&self.cluster, through, operation, &body)
     }
 
     /// Whether the next number was written and acknowledged; it is in [`last`](Stage::last) either way.

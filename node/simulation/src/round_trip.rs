@@ -1,0 +1,106 @@
+//! A moment of a table goes out to a bucket and comes back into a new table, while the cluster and the stores are broken. The same moment is
+//! restored, and both tables must be equal. The workload `restore` judges what restores hold.
+
+use crate::{
+    client::{done, scan, until},
+    cluster::Cluster,
+    wire::create_table,
+};
+use serde_json::{Value as Json, json};
+use stator_api::Operation;
+use stator_workloads::Shape;
+use std::{sync::Arc, time::Duration};
+
+const BUCKET: &str = "lake";
+const RESTORED: &str = "round-trip-restored";
+const RETURNED: &str = "round-trip-returned";
+/// Before the moment is chosen.
+const PAUSE_MOST: Duration = Duration::from_secs(6);
+
+/// One such trip. It ends early where the workload has taken the moment away, by ending point-in-time recovery or by breaking its chain.
+pub async fn round_trip(cluster: Arc<Cluster>, table: String) -> Result<(), String> {
+    cluster.stores.buckets.make(BUCKET);
+    let (pause, is_bulk) = cluster.world.throw(|dice| (dice.between(Duration::ZERO, PAUSE_MOST), dice.chance(500)));
+    tokio::time::sleep(pause).await;
+    let Some(export) = begin(&cluster, &table).await? else { return Ok(()) };
+    let exported = ended(&cluster, Operation::DescribeExport, json!({"ExportArn": export})).await?;
+    let Some(manifest) = exported["ExportManifest"].as_str() else {
+        cluster.world.note(|| format!("the export has failed: {exported}"));
+        return Ok(());
+    };
+    let data = json!({"S3Bucket": BUCKET, "S3KeyPrefix": manifest.replace("manifest-summary.json", "data/")});
+    if is_bulk {
+        put_in_bulk(&cluster, data).await?
+    } else {
+        import(&cluster, data).await?
+    }
+    let returned = scan(&cluster, RETURNED).await?;
+    if exported["ItemCount"] != returned.len() {
+        return Err(format!("{} items have come back from {exported}", returned.len()));
+    }
+    if is_made(&cluster, RESTORED).await?
+        && let Some(item) = scan(&cluster, RESTORED).await?.symmetric_difference(&returned).next()
+    {
+        return Err(format!("of a restore and an export of one moment only one has {item}"));
+    }
+    Ok(())
+}
+
+/// Begins the restore and the export of the latest moment, and gives the export's ARN.
+async fn begin(cluster: &Cluster, table: &str) -> Result<Option<Json>, String> {
+    let enable = json!({"TableName": table, "PointInTimeRecoverySpecification": {"PointInTimeRecoveryEnabled": true}});
+    let recovery = done(cluster, Operation::UpdateContinuousBackups, enable).await?;
+    let at = &recovery["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"]["LatestRestorableDateTime"];
+    let described = done(cluster, Operation::DescribeTable, json!({"TableName": table})).await?;
+    let restore = json!({"SourceTableName": table, "TargetTableName": RESTORED, "RestoreDateTime": at});
+    answer(cluster, Operation::RestoreTableToPointInTime, restore).await?;
+    let export =
+        json!({"TableArn": described["Table"]["TableArn"], "S3Bucket": BUCKET, "ExportTime": at, "ClientToken": "out"});
+    let begun = answer(cluster, Operation::ExportTableToPointInTime, export).await?;
+    Ok(begun["ExportDescription"].get("ExportArn").cloned())
+}
+
+async fn import(cluster: &Cluster, data: Json) -> Result<(), String> {
+    let import = json!({
+        "S3BucketSource": data, "InputFormat": "DYNAMODB_JSON", "InputCompressionType": "GZIP", "ClientToken": "in",
+        "TableCreationParameters": create_table(RETURNED, Shape::GloballyIndexed),
+    });
+    let begun = done(cluster, Operation::ImportTable, import).await?;
+    let job = json!({"ImportArn": begun["ImportTableDescription"]["ImportArn"]});
+    let import = ended(cluster, Operation::DescribeImport, job).await?;
+    if import["ImportStatus"] == "COMPLETED" { Ok(()) } else { Err(format!("an import has failed: {import}")) }
+}
+
+async fn put_in_bulk(cluster: &Cluster, mut data: Json) -> Result<(), String> {
+    answer(cluster, Operation::CreateTable, create_table(RETURNED, Shape::GloballyIndexed)).await?;
+    is_made(cluster, RETURNED).await?;
+    (data["InputFormat"], data["InputCompressionType"]) = (json!("DYNAMODB_JSON"), json!("GZIP"));
+    let puts = json!({
+        "TableName": RETURNED, "InputS3Configuration": data, "MaxWriteRequestUnits": 1_024, "ClientToken": "in",
+        "OutputS3Configuration": {"S3Bucket": BUCKET, "S3KeyPrefix": "reports", "OutputType": ["ERROR"]},
+    });
+    let begun = done(cluster, Operation::StartBulkPutItems, puts).await?;
+    let job = json!({"BulkOperationArn": begun["BulkOperationDescription"]["BulkOperationArn"]});
+    let puts = ended(cluster, Operation::DescribeBulkOperation, job).await?;
+    if puts["BulkOperationStatus"] == "COMPLETED" { Ok(()) } else { Err(format!("bulk puts have failed: {puts}")) }
+}
+
+/// The answer or the refusal. What is refused may have been done by an attempt whose answer was lost.
+async fn answer(cluster: &Cluster, operation: Operation, body: Json) -> Result<Json, String> {
+    until(cluster, (operation, body), |status, said| (status < 500).then(|| said.clone())).await
+}
+
+/// The description of a job, once it has ended.
+async fn ended(cluster: &Cluster, describe: Operation, job: Json) -> Result<Json, String> {
+    let has_ended = |_, said: &Json| said.as_object()?.values().find(|job| job.get("EndTime").is_some()).cloned();
+    until(cluster, (describe, job), has_ended).await
+}
+
+/// Waits until the table is ACTIVE, or not there.
+async fn is_made(cluster: &Cluster, table: &str) -> Result<bool, String> {
+    let is_settled = |status, said: &Json| match status {
+        200 => (said["Table"]["TableStatus"] == "ACTIVE").then_some(true),
+        _ => (status < 500).then_some(false),
+    };
+    until(cluster, (Operation::DescribeTable, json!({"TableName": table})), is_settled).await
+}
