@@ -275,4 +275,68 @@ mod tests {
         fs::write(&file, "x").expect("write");
         assert!(error(&file).contains("is a file"));
     }
+
+    #[test]
+    fn what_a_start_left_is_no_data_and_what_a_node_wrote_must_be_whole() {
+        let format = format!("{FORMAT_PREFIX}{FORMAT_VERSION}\n");
+        let (segment, current) = ("raft-log/00000001.log", "rows/CURRENT");
+        for (files, expected) in [
+            (&["lock", "format.new", "lost+found/", "raft-log/", "rows/"][..], "new: true"),
+            (&["format"], "new: false"),
+            (&["format", segment], "new: false"),
+            (&["format", segment, current], "new: false"),
+            (&["format", "raft-log/prepared", current], "the Raft log is missing"),
+            (&[segment], "`format` is missing"),
+            (&["lock", current], "`format` is missing"),
+            (&["lock", "photo.jpg"], "no data of stator"),
+        ] {
+            let directory = tempfile::tempdir().expect("a directory");
+            for file in files {
+                let (folder, name) = file.split_once('/').unwrap_or(("", file));
+                fs::create_dir_all(directory.path().join(folder)).expect("create");
+                if !name.is_empty() {
+                    fs::write(directory.path().join(file), &format).expect("write");
+                }
+            }
+            let opened = DataDirectory::open(directory.path());
+            let said = opened.map_or_else(|error| error.to_string(), |open| format!("new: {}", open.is_new()));
+            assert!(said.contains(expected), "{files:?}: {said}");
+        }
+    }
+
+    #[test]
+    fn a_directory_that_is_there_is_closed_to_others_and_names_only_its_holder() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path();
+        fs::set_permissions(path, Permissions::from_mode(0o755)).expect("opened to all");
+        fs::write(path.join(LOCK), "1234567890123\n").expect("write");
+        let _open = DataDirectory::open(path).expect("its holder is gone");
+        assert_eq!(fs::metadata(path).expect("it is there").permissions().mode() & 0o777, 0o700);
+        for _ in 0..2 {
+            assert!(error(path).contains(&format!("({})", std::process::id())), "{}", error(path));
+        }
+    }
+
+    #[test]
+    fn a_format_that_cannot_be_read_is_damage() {
+        for text in ["", "1", FORMAT_PREFIX] {
+            let directory = tempfile::tempdir().expect("a directory");
+            fs::write(directory.path().join("format"), text).expect("write");
+            assert!(matches!(DataDirectory::open(directory.path()), Err(DirectoryError::Damaged { .. })), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_full_disk_and_a_lack_of_rights_are_told_apart() {
+        use io::ErrorKind::*;
+        let told = |kind: io::ErrorKind| classify(Path::new("data"), "write", &kind.into());
+        assert!(matches!(
+            [StorageFull, QuotaExceeded].map(told),
+            [DirectoryError::Full { .. }, DirectoryError::Full { .. }]
+        ));
+        for kind in [PermissionDenied, ReadOnlyFilesystem] {
+            assert!(matches!(told(kind), DirectoryError::NotWritable { .. }), "{kind}");
+        }
+        assert!(matches!(told(TimedOut), DirectoryError::Failed { .. }));
+    }
 }

@@ -5,6 +5,9 @@
 //! dead than alive: then they are written again as well, a bit with each batch, so that a quiet replica cannot hold the
 //! log of the busy ones.
 
+#[cfg(test)]
+mod tests;
+
 use super::{
     Queued, State,
     index::{Piece, Run},

@@ -1,5 +1,7 @@
 //! What a log must survive: cuts, flipped bytes, full disks, quiet replicas.
 
+mod failures;
+
 use super::{
     frame::{self, FORMAT_VERSION, SEGMENT_HEADER_BYTES},
     *,

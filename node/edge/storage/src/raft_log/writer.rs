@@ -35,7 +35,7 @@ pub(super) struct Writer {
     directory: PathBuf,
     pub(super) segment_bytes: u64,
     durability: Durability,
-    recent_bytes_max: usize,
+    pub(super) recent_bytes_max: usize,
     pub(super) active: Active,
     salt: u32,
     /// The number of the next batch.
@@ -119,7 +119,7 @@ impl Writer {
     }
 
     /// Waits for records and takes them, as many as make a batch. None when the log is closed and all is written.
-    fn next_batch(&self) -> Option<Vec<Queued>> {
+    pub(super) fn next_batch(&self) -> Option<Vec<Queued>> {
         let mut state = self.shared.state.lock();
         while state.queue.is_empty() {
             if state.stopping {
@@ -138,7 +138,7 @@ impl Writer {
         Some(batch)
     }
 
-    fn write(&mut self, batch: &[Queued]) -> Result<(), DiskError> {
+    pub(super) fn write(&mut self, batch: &[Queued]) -> Result<(), DiskError> {
         if let Some(failure) = self.shared.state.lock().failure.clone() {
             return Err(failure);
         }

@@ -199,3 +199,63 @@ fn a_read_in_memory_never_waits_for_the_disk() {
     assert_eq!(scan_items(&*rows.view().expect("a view")).expect("scanned"), 300);
     assert_eq!(scan_items(&*view).expect("all blocks are cached"), 300);
 }
+
+#[test]
+fn a_flush_that_begins_by_itself_takes_all_families_along() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let rows = open(directory.path());
+    // Writes wait when all buffers are full, so a flush has ended long before the last of these.
+    let is_flushed = (1..50_000).any(|index| {
+        apply(&rows, index);
+        rows.get_durable(Family::Items, &1_u64.to_be_bytes()).expect("read").is_some()
+    });
+    assert!(is_flushed);
+    let killed = kill(directory.path());
+    let found = open(killed.path());
+    let applied = number(found.get(Family::State, b"applied").expect("read"));
+    assert_eq!(scan_items(&*found.view().expect("a view")).expect("scanned") as u64, applied);
+}
+
+#[test]
+fn a_size_is_that_of_its_family_and_range() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let rows = open(directory.path());
+    (0..400).for_each(|index| apply(&rows, index));
+    rows.flush().expect("flushed");
+    let key = |index: u64| Bytes::from(index.to_be_bytes().to_vec());
+    for (family, start, end, kilobytes) in [
+        (Family::Items, 100, Some(200), 70..130),
+        (Family::Items, 100, None, 270..340),
+        (Family::Items, 200, Some(100), 0..1),
+        (Family::Changes, 0, None, 0..1),
+    ] {
+        let size = rows.size(family, &KeyRange { start: key(start), end: end.map(key) });
+        assert!(kilobytes.contains(&(size >> 10)), "{size} bytes of {family:?} from {start} to {end:?}");
+    }
+}
+
+#[test]
+fn a_range_without_an_end_has_the_highest_keys() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let rows = open(directory.path());
+    let mut batch = WriteBatch::default();
+    batch.put(Family::Items, vec![0xff; 31], Bytes::new());
+    batch.delete_range(Family::Items, KeyRange { start: Bytes::new(), end: None });
+    rows.write(batch).expect("written");
+    assert_eq!(scan_items(&*rows.view().expect("a view")).expect("scanned"), 0);
+}
+
+#[test]
+fn the_disk_is_nearly_full_with_less_room_than_the_reserve() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let disk = rustix::fs::statvfs(directory.path()).expect("its sizes");
+    let [free, all] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks * disk.f_frsize);
+    let default = (free > 2 * RESERVE_BYTES || free > all / 2).then_some((None, false));
+    for (reserve_bytes, expected) in
+        [(Some(0), false), (Some(free / 8), false), (Some(all), all > 0)].into_iter().chain(default)
+    {
+        let settings = Settings { reserve_bytes, ..Settings::default() };
+        let rows = RocksRows::open(directory.path(), &settings).expect("the rows open");
+        assert_eq!(rows.is_nearly_full(), expected, "{reserve_bytes:?} bytes of {free}");
+    }
+}

@@ -1,0 +1,144 @@
+//! Files that are not what the log has left, and what it does when it stops.
+
+use super::*;
+use rustix::fs::{FallocateFlags, fallocate};
+use std::time::Duration;
+
+const FIRST: &str = "00000001.log";
+
+/// A log of three segments with three batches each.
+fn three_segments() -> TempDir {
+    let directory = directory();
+    let log = open(directory.path());
+    (1..=9).for_each(|index| append(&log, QUIET, index, 1, 1100).expect("durable"));
+    directory
+}
+
+#[test]
+fn a_segment_of_another_log_or_under_another_name_is_damage() {
+    let (own, other) = (three_segments(), three_segments());
+    let last = own.path().join("00000003.log");
+    let renamed = own.path().join("00000004.log");
+    fs::rename(&last, &renamed).expect("renamed");
+    assert!(matches!(recovered(own.path()), Err(DiskError::Damaged(_))));
+    fs::rename(&renamed, &last).expect("renamed");
+    assert!(recovered(own.path()).is_ok());
+    fs::copy(other.path().join("00000003.log"), &last).expect("copied");
+    assert!(matches!(recovered(own.path()), Err(DiskError::Damaged(_))));
+}
+
+#[test]
+fn an_old_batch_behind_the_last_one_is_not_replayed() {
+    let (segment, batches) = sample();
+    let first_vote = &segment[SEGMENT_HEADER_BYTES..batches[0].0];
+    let directory = directory_with(&[&segment, first_vote].concat());
+    assert_eq!(recovered(directory.path()).expect("it is an unfinished write"), batches[7].1);
+}
+
+#[test]
+fn a_damaged_batch_of_a_later_start_is_not_taken_for_the_end() {
+    let directory = three_segments();
+    let log = open(directory.path());
+    (10..12).for_each(|index| append(&log, QUIET, index, 1, 100).expect("durable"));
+    drop(log);
+    let file = fs::OpenOptions::new().write(true).open(directory.path().join("00000004.log")).expect("the segment");
+    file.write_all_at(b"x", 150).expect("written");
+    assert!(matches!(recovered(directory.path()), Err(DiskError::Damaged(_))));
+}
+
+#[test]
+fn what_follows_a_hole_is_read() {
+    let directory = directory();
+    let log = FileLog::open(directory.path(), &Settings::default(), LogMetrics::default()).expect("the log opens");
+    // The bytes of entry 256 are zeros.
+    append(&log, QUIET, 256, 2, 300_000).expect("durable");
+    drop(log);
+    let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("the segment");
+    // Where there are no holes, the zeros stay.
+    let _ = fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 1 << 17, 1 << 17);
+    assert!(open(directory.path()).read(QUIET, 256, 258, usize::MAX).expect("readable") == entries(256, 2, 300_000));
+}
+
+#[test]
+fn all_batches_that_a_relaxed_log_has_not_synced_are_written_again() {
+    let directory = directory();
+    let settings = Settings { durability: Durability::Relaxed, ..small() };
+    let log = FileLog::open(directory.path(), &settings, LogMetrics::default()).expect("the log opens");
+    vote(&log, QUIET, "mine").expect("durable");
+    let synced = log.size();
+    (1..=3).for_each(|index| append(&log, QUIET, index, 1, 10).expect("written"));
+    drop(log);
+    let found = recover::recover(directory.path()).expect("it recovers");
+    let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("the segment");
+    file.write_all_at(&[0; 1000], synced).expect("written");
+    found.make_durable().expect("it is written");
+    assert_eq!(open(directory.path()).read(QUIET, 1, 9, usize::MAX).expect("readable"), entries(1, 3, 10));
+}
+
+#[test]
+fn a_log_that_is_dropped_writes_what_waits() {
+    let directory = directory();
+    let log = open(directory.path());
+    (1..=200).for_each(|index| log.append(QUIET, entries(index, 1, 10), waiter().0));
+    log.truncate_after(QUIET, 199);
+    drop(log);
+    assert_eq!(open(directory.path()).state(QUIET).last, Some(199));
+}
+
+#[test]
+fn a_call_that_waits_behind_a_failed_batch_fails_too() {
+    let directory = directory();
+    let settings = Settings { durability: Durability::Relaxed, ..Settings::default() };
+    let shared = Arc::new(Shared { state: Mutex::default(), wake: Condvar::new(), metrics: LogMetrics::default() });
+    let recovered = recover::recover(directory.path()).expect("it recovers");
+    let mut writer = Writer::start(Arc::clone(&shared), directory.path(), &settings, recovered).expect("it starts");
+    // The sync of the vote fails. The second batch needs none.
+    writer.active.file = Arc::new(fs::OpenOptions::new().write(true).open("/dev/null").expect("the device"));
+    let log = FileLog { shared: Arc::clone(&shared), thread: None };
+    let (done, result) = waiter();
+    log.save_vote(QUIET, Bytes::new(), waiter().0);
+    log.append(QUIET, entries(1, 1, 4 << 20), waiter().0);
+    log.append(QUIET, entries(2, 1, 1), done);
+    drop(log);
+    writer.run();
+    assert!(matches!(result.try_recv(), Ok(Err(DiskError::Failed { .. }))));
+    assert_eq!(shared.state.lock().queued_bytes, 0);
+}
+
+#[test]
+fn an_entry_that_cannot_be_moved_fails_the_log() {
+    let directory = directory();
+    append(&open(directory.path()), QUIET, 1, 1, 500).expect("durable");
+    let log = open(directory.path());
+    let (sender, failed) = channel();
+    log.on_failure(Box::new(move |failure| drop(sender.send(failure))));
+    let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("the segment");
+    file.write_all_at(b"x", 300).expect("written");
+    let failure = (1..20).find_map(|index| {
+        log.purge(BUSY, index - 1, Bytes::new());
+        append(&log, BUSY, index, 1, 3000).err()
+    });
+    assert!(matches!(failure, Some(DiskError::Damaged(_))), "{failure:?}");
+    assert!(matches!(failed.recv_timeout(Duration::from_secs(60)), Ok(DiskError::Damaged(_))));
+    let (sender, told) = channel();
+    log.on_failure(Box::new(move |failure| drop(sender.send(failure))));
+    assert!(told.try_recv().is_ok(), "who asks late is told at once");
+}
+
+#[test]
+fn a_relaxed_log_syncs_before_it_begins_or_drops_a_segment_and_after_a_removal() {
+    let directory = directory();
+    let mut registry = Registry::default();
+    let settings = Settings { durability: Durability::Relaxed, ..small() };
+    let log = FileLog::open(directory.path(), &settings, LogMetrics::new(&mut registry)).expect("the log opens");
+    (1..=2).for_each(|index| append(&log, QUIET, index, 1, 3000).expect("written"));
+    assert_eq!(syncs(&registry), 1, "the second segment proves the first");
+    log.purge(QUIET, 1, Bytes::new());
+    // The second of these is in a batch behind that of the purge.
+    (3..=4).for_each(|index| append(&log, QUIET, index, 1, 1).expect("written"));
+    assert_eq!(syncs(&registry), 2, "the first segment goes");
+    let (done, result) = waiter();
+    log.remove(QUIET, done);
+    assert!(result.recv().is_ok_and(|result| result.is_ok()));
+    assert_eq!(syncs(&registry), 3);
+}
