@@ -115,8 +115,12 @@ fn accelerate(catalog: &mut Catalog, table: &str, wanted: Acceleration) -> Resul
 mod tests {
     use super::*;
     use crate::{
-        Change, placement,
-        step::tests::{cluster, create, done, node, spec},
+        Change, TableSpec, placement,
+        step::tests::{
+            cluster, create, done, node, refused,
+            samples::{active, plain_index},
+            spec,
+        },
     };
     use stator_item::PartitionId;
 
@@ -153,5 +157,36 @@ mod tests {
         let view = placement::ClusterView { alive: [1, 2, 3].map(NodeId).into(), ..Default::default() };
         let placement::Move::Members(plan) = &placement::moves(&catalog, &view, 10)[0] else { panic!("a plan") };
         assert_eq!((plan.partition, plan.add[0].0), (PartitionId::CATALOG, NodeId(3)));
+    }
+
+    #[test]
+    fn an_index_has_the_settings_of_its_table_and_other_tables_their_own() {
+        let mut catalog = cluster(1);
+        let table = active(&mut catalog, TableSpec { global_indexes: vec![plain_index("i", None)], ..spec("t") });
+        let (index, other) = (catalog.tables[&table].global_indexes[0].id, active(&mut catalog, spec("u")));
+        let (plain, bounded) =
+            (Acceleration::default(), Acceleration { promise: Promise::Bounded, is_for_http: false });
+        assert_eq!(plain, Acceleration { promise: Promise::Fresh, is_for_http: false });
+        done(&mut catalog, accelerate("u", bounded));
+        for wanted in
+            [Acceleration { is_for_http: true, ..plain }, Acceleration { is_for_http: true, ..bounded }, plain]
+        {
+            let outcomes = [0; 2].map(|_| done(&mut catalog, accelerate("t", wanted)));
+            assert_eq!(outcomes, [Outcome::Done, Outcome::Unchanged]);
+            assert_eq!([table, index, other].map(|id| Accelerated(&catalog).table(id)), [wanted, wanted, bounded]);
+        }
+    }
+
+    #[test]
+    fn a_node_stays_what_it_joined_as_and_stores_until_it_leaves() {
+        let mut catalog = cluster(4);
+        let add = |number, token| Change::Accelerator(AcceleratorChange::AddNode { node: node(number, 2), token });
+        assert_eq!(refused(&mut catalog, add(5, Some(JoinTokenHash([1; 32])))), CatalogRefusal::BadJoinToken);
+        for number in [2, 5, 5] {
+            assert_eq!(done(&mut catalog, add(number, None)), Outcome::Node(NodeId(number)));
+        }
+        done(&mut catalog, Change::RemoveNode { id: NodeId(3) });
+        catalog.leaving.insert(NodeId(4));
+        assert!(Accelerated(&catalog).storing_nodes().map(|node| node.id.0).eq([1, 2]));
     }
 }

@@ -349,12 +349,17 @@ fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), DaxRefusal> {
 
 #[cfg(test)]
 mod tests {
+    mod members;
+
     use super::*;
-    use crate::{Accelerated, AcceleratorChange, Change, step::tests::cluster};
+    use crate::{
+        Accelerated, AcceleratorChange, Change,
+        step::tests::{cluster, samples::step_at},
+    };
 
     fn step(catalog: &mut Catalog, change: DaxChange) -> Result<(), DaxRefusal> {
         let change = Change::Accelerator(AcceleratorChange::Dax(Box::new(change)));
-        match catalog.step(change, &Stamp { now_ms: 5 }) {
+        match step_at(catalog, change, 5) {
             Ok(_) => Ok(()),
             Err(CatalogRefusal::Dax(refusal)) => Err(refusal),
             Err(refusal) => panic!("{refusal}"),

@@ -1,9 +1,17 @@
 //! Lives of chains, backups, restores and schedules.
 
+mod backups;
+mod chains;
+mod restores;
+
 use super::*;
 use crate::{
     CatalogRefusal, Change, Outcome, Stamp, TableStatus,
-    step::tests::{cluster, create, spec},
+    step::tests::{
+        cluster, create,
+        samples::{active, described, step_at},
+        spec,
+    },
 };
 
 struct World {
@@ -21,9 +29,20 @@ impl World {
     }
 
     fn step(&mut self, change: impl Into<Change>) -> Result<Outcome, CatalogRefusal> {
-        let outcome = self.catalog.step(change.into(), &Stamp { now_ms: self.now_ms });
+        let outcome = step_at(&mut self.catalog, change, self.now_ms);
         assert_eq!(Catalog::decode(&self.catalog.encode()).as_ref(), Ok(&self.catalog));
         outcome
+    }
+
+    fn inventory(&mut self) -> &mut Inventory {
+        Arc::make_mut(&mut self.catalog.archive)
+    }
+
+    /// A second table, with point-in-time recovery.
+    fn other_table(&mut self) -> (TableId, ChainId) {
+        let table = active(&mut self.catalog, spec("other"));
+        self.step(ArchiveChange::Recovery { table: "other".into(), days: Some(1) }).unwrap();
+        (table, self.catalog.archive.last_chain)
     }
 
     fn recover(&mut self, days: Option<u8>) {
@@ -49,21 +68,7 @@ impl World {
     }
 
     fn restore(&mut self, source: RestoreSource, name: &str) -> Result<Outcome, CatalogRefusal> {
-        let (table_name, source_table_name, progress) =
-            (name.to_owned(), "music".to_owned(), RestoreProgress::default());
-        let restore = Restore {
-            table_name,
-            source,
-            source_table_name,
-            at_ms: self.now_ms,
-            changed_ms: 0,
-            progress,
-            failure: None,
-        };
-        self.step(ArchiveChange::Restore(RestoreChange::Begin {
-            table: Box::new(spec(name).into()),
-            restore: Box::new(restore),
-        }))
+        self.step(restores::begin(source, name, self.now_ms))
     }
 
     fn drops(&mut self, chain: ChainId) -> bool {

@@ -1,7 +1,7 @@
 use super::{bulk::*, *};
 use crate::{
-    TableStatus,
-    step::tests::{cluster, create, done, refused, spec},
+    DistanceFunction, IndexStatus, ReplicaStatus, TableSpec, TableStatus, VectorSchema,
+    step::tests::{cluster, create, done, refused, samples::*, spec},
 };
 
 const DAY_MS: u64 = 86_400_000;
@@ -147,4 +147,165 @@ fn a_recovery_fails_what_runs() {
     assert!(catalog.imports.by_id(imported).is_some_and(|import| import.failure.is_some()));
     assert!(catalog.bulk_operations.by_id(put).is_some_and(|operation| operation.failure.is_some()));
     assert_eq!(settled(&mut catalog, "new"), TableStatus::Deleting);
+}
+
+fn bulk_job(catalog: &Catalog, id: JobId) -> BulkOperation {
+    BulkOperation::clone(catalog.bulk_operations.by_id(id).expect("it is there"))
+}
+
+fn end_bulk(catalog: &mut Catalog, id: JobId) {
+    all_steps(None).into_iter().for_each(|step| drop(done(catalog, BulkChange::Step(id, step).into())));
+}
+
+#[test]
+fn each_step_of_a_worker_leaves_its_trace_and_no_other() {
+    let mut catalog = with_tables(&["music"]);
+    let Ok(Outcome::Job(id)) = step_at(&mut catalog, bulk("a", "music"), 5_000) else { panic!("no job") };
+    let mut expected = bulk_job(&catalog, id);
+    assert_eq!((id, expected.table_created_ms), (JobId { created_ms: 5_000, number: 7 }, 1_000));
+    // By a clock that is behind.
+    let mut told = |step, expected: &BulkOperation| {
+        done(&mut catalog, BulkChange::Step(id, step).into());
+        assert_eq!(bulk_job(&catalog, id), *expected);
+    };
+    (expected.worker, expected.attempts) = (8, 1);
+    told(Step::Claim { worker: 8 }, &expected);
+    let objects = vec![ReadObject { records: 3, is_whole: true }];
+    expected.progress = Progress { number: 1, objects, items: 3, ..Progress::default() };
+    told(Step::Checkpoint { worker: 8, progress: expected.progress.clone() }, &expected);
+    told(Step::Checkpoint { worker: 8, progress: Progress { number: 1, ..Progress::default() } }, &expected);
+    (expected.stage, expected.failure) = (Stage::Concluding, Some(Failure::new("first", "")));
+    told(Step::Conclude { worker: 8, failure: expected.failure.clone() }, &expected);
+    told(Step::Conclude { worker: 8, failure: None }, &expected);
+    (expected.worker, expected.attempts) = (4, 2);
+    told(Step::Claim { worker: 4 }, &expected);
+    (expected.stage, expected.progress.objects) = (Stage::Ended { at_ms: 5_000 }, Vec::new());
+    told(Step::End { worker: 4, failure: Some(Failure::new("second", "")) }, &expected);
+    told(Step::Conclude { worker: 4, failure: None }, &expected);
+    assert_eq!(Failure::new("", &"é".repeat(1_001)).message, "é".repeat(1_000));
+}
+
+#[test]
+fn the_status_of_a_bulk_operation_tells_the_worst() {
+    let failure = || Some(Failure::new("code", ""));
+    for (is_cancelled, failure, errors, statuses) in [
+        (false, None, 0, ["IN_PROGRESS", "COMPLETED"]),
+        (false, None, 1, ["IN_PROGRESS", "COMPLETED_WITH_ERRORS"]),
+        (false, failure(), 1, ["IN_PROGRESS", "FAILED"]),
+        (true, failure(), 1, ["CANCELLING", "CANCELLED"]),
+    ] {
+        let mut catalog = with_tables(&["music"]);
+        let id = started(&mut catalog, bulk("a", "music"));
+        let progress = Progress { number: 1, errors, ..Progress::default() };
+        done(&mut catalog, BulkChange::Step(id, Step::Checkpoint { worker: 0, progress }).into());
+        if is_cancelled {
+            done(&mut catalog, BulkChange::Cancel(id).into());
+        }
+        done(&mut catalog, BulkChange::Step(id, Step::Conclude { worker: 0, failure: None }).into());
+        assert_eq!(bulk_job(&catalog, id).status(), statuses[0]);
+        step_at(&mut catalog, BulkChange::Step(id, Step::End { worker: 0, failure }), 2_000).unwrap();
+        assert_eq!((bulk_job(&catalog, id).status(), bulk_job(&catalog, id).ended_ms()), (statuses[1], Some(2_000)));
+        let mut cancel = |now_ms| step_at(&mut catalog, BulkChange::Cancel(id), now_ms).unwrap_err();
+        assert!(matches!(cancel(1_999 + 90 * DAY_MS), CatalogRefusal::Invalid(_)));
+        assert_eq!(cancel(2_000 + 90 * DAY_MS), ImportRefusal::NoSuchBulk.into());
+    }
+}
+
+#[test]
+fn a_bulk_operation_needs_a_table_that_serves_here_alone_and_is_left_alone() {
+    let mut catalog = cluster(1);
+    let global_indexes = vec![plain_index("a", None), plain_index("b", None)];
+    let table = active(&mut catalog, TableSpec { global_indexes, ..spec("music") });
+    active(&mut catalog, spec("other"));
+    step_at(&mut catalog, bulk("earlier", "other"), 500).unwrap();
+    let refusal = |edit: &dyn Fn(&mut Catalog), is_accelerated| {
+        let mut catalog = catalog.clone();
+        edit(&mut catalog);
+        let request =
+            Request { settings: BulkSettings { is_accelerated, ..Default::default() }, ..request("a", "music") };
+        step_at(&mut catalog, BulkChange::Start { request, number: 7 }, 1_000).err()
+    };
+    let in_status = |status| refusal(&|catalog| described(catalog, table).status = status, false);
+    let missing = Some(CatalogRefusal::NoSuchTable("music".into()));
+    let statuses = [TableStatus::Creating, TableStatus::Updating, TableStatus::Deleting];
+    assert_eq!(statuses.map(in_status), [missing.clone(), None, missing]);
+    for status in [IndexStatus::Creating, IndexStatus::Backfilling, IndexStatus::Updating, IndexStatus::Deleting] {
+        let busy = refusal(&|catalog| described(catalog, table).global_indexes[1].status = status, false);
+        assert_eq!(busy, Some(ImportRefusal::IndexOngoing.into()));
+    }
+    let global = refusal(&|catalog| make_global(catalog, table, ReplicaStatus::Active), false);
+    assert!(matches!(global, Some(CatalogRefusal::Invalid(_))));
+    let vector =
+        VectorSchema { attribute: "v".into(), dimensions: 3, distance: DistanceFunction::Cosine, filters: vec![] };
+    let searched = |catalog: &mut Catalog| described(catalog, table).global_indexes[1].vector = Some(vector.clone());
+    assert!(matches!([false, true].map(|tier| refusal(&searched, tier)), [None, Some(CatalogRefusal::Invalid(_))]));
+    let other = |catalog: &mut Catalog| drop(done(catalog, bulk("b", "music")));
+    assert_eq!(
+        [false, true].map(|tier| refusal(&other, tier).unwrap()),
+        [0; 2].map(|_| ImportRefusal::BulkOngoing.into())
+    );
+}
+
+#[test]
+fn a_bulk_token_stands_for_its_whole_request_but_not_for_its_spelling() {
+    let mut catalog = with_tables(&["music", "other"]);
+    let old = started(&mut catalog, bulk("old", "music"));
+    end_bulk(&mut catalog, old);
+    let mut start = |request| step_at(&mut catalog, BulkChange::Start { request, number: 7 }, DAY_MS);
+    let first = start(request("a", "music"));
+    assert_ne!(
+        start(request("b", "other")).unwrap(),
+        first.clone().unwrap(),
+        "in the same millisecond, with the same number"
+    );
+    assert_eq!(start(Request { bytes: 9, ..request("a", "music") }), first);
+    let settings = BulkSettings { write_units_max: Some(1), ..BulkSettings::default() };
+    let source = Source { bucket: "other".into(), ..Source::default() };
+    for other in [
+        request("a", "other"),
+        Request { settings, ..request("a", "music") },
+        Request { source, ..request("a", "music") },
+    ] {
+        assert_eq!(start(other), Err(ImportRefusal::TokenMismatch.into()));
+    }
+}
+
+#[test]
+fn jobs_that_ended_do_not_count_and_go_after_ninety_days() {
+    let mut catalog = with_tables(&["music"]);
+    for number in 0..=IMPORTS_MAX {
+        let imported = started(&mut catalog, import("same", &format!("t{number}")));
+        assert_eq!(started(&mut catalog, import("same", &format!("t{number}"))), imported);
+        all_steps(None)
+            .into_iter()
+            .for_each(|step| drop(done(&mut catalog, ImportChange::Step(imported, step).into())));
+    }
+    for number in 0..=BULK_OPERATIONS_MAX {
+        let id = started(&mut catalog, bulk(&number.to_string(), "music"));
+        end_bulk(&mut catalog, id);
+    }
+    let running = started(&mut catalog, import("running", "running"));
+    let late_ms = 1_000 + 90 * DAY_MS;
+    assert!(catalog.imports.newest_first(late_ms).map(|job| job.id).eq([running]));
+    step_at(&mut catalog, import("late", "late"), late_ms).unwrap();
+    assert_eq!(catalog.imports.newest_first(0).count(), 2);
+}
+
+#[test]
+fn the_table_of_an_import_is_released_when_reading_is_over_and_a_recovery_leaves_that_alone() {
+    let mut catalog = cluster(1);
+    let names = ["read", "first", "second"];
+    let ids = names.map(|name| started(&mut catalog, import(name, name)));
+    let [claim, conclude, _] = all_steps(None);
+    done(&mut catalog, ImportChange::Step(ids[0], claim).into());
+    assert_eq!(settled(&mut catalog, "read"), TableStatus::Creating);
+    done(&mut catalog, ImportChange::Step(ids[0], conclude).into());
+    assert_eq!(settled(&mut catalog, "read"), TableStatus::Active);
+    recovered(&mut catalog);
+    let jobs = ids.map(|id| catalog.imports.by_id(id).map(|job| (job.stage, job.failure.is_some())));
+    assert_eq!(jobs, [false, true, true].map(|has_failed| Some((Stage::Concluding, has_failed))));
+    assert_eq!(
+        names.map(|name| settled(&mut catalog, name)),
+        [TableStatus::Active, TableStatus::Deleting, TableStatus::Deleting]
+    );
 }

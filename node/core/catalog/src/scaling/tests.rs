@@ -95,6 +95,8 @@ fn the_bounds_hold_and_pauses_are_kept() {
         (ago(120), None, Some(13), Some(5)),
         (None, ago(1), Some(13), None),
         (None, ago(120), Some(13), Some(5)),
+        (ago(120), ago(119), Some(13), None),
+        (ago(119), ago(120), Some(13), None),
     ] {
         let paused = ScalableTarget { last_out_ms, last_in_ms, ..plain.clone() };
         assert_eq!(decided(&paused, 10, &high), expected_out);
@@ -113,4 +115,59 @@ fn the_bounds_hold_and_pauses_are_kept() {
 fn what_is_at_its_bound_is_left_alone() {
     let target = with_policy(tracking(70.0));
     assert_eq!((decided(&target, 5, &[0.0; 15]), decided(&target, 100, &[100.0; 15])), (None, None));
+}
+
+#[test]
+fn a_bound_is_not_restored_in_a_suspended_direction_or_without_a_policy() {
+    let both = |target: &ScalableTarget| [4, 101].map(|provisioned| decided(target, provisioned, &[]));
+    for (scaling_in, scaling_out, expected) in [(true, false, [Some(5), None]), (false, true, [None, Some(100)])] {
+        let suspended = SuspendedState { scaling_in, scaling_out, scheduled: true };
+        assert_eq!(both(&ScalableTarget { suspended, ..with_policy(tracking(70.0)) }), expected);
+    }
+    assert_eq!(both(&target_of_none()), [None, None]);
+    let failed = ScalableTarget { last_failed_ms: Some(NOW_MS - 600_000), ..with_policy(tracking(70.0)) };
+    assert_eq!(both(&failed), [Some(5), Some(100)], "ten minutes after a failure");
+}
+
+#[test]
+fn only_the_latest_minutes_count_and_low_targets_have_half_as_their_mark() {
+    let plain = with_policy(tracking(70.0));
+    assert_eq!(decided(&plain, 10, &[21.0, 14.0]), Some(20), "the last minute decides");
+    assert_eq!(decided(&plain, 40, &[[99.0; 15], [14.0; 15]].concat()), Some(20));
+    assert_eq!(decided(&plain, 40, &[[0.0; 15], [21.0; 15]].concat()), None);
+    let low = ScalableTarget { min: 0, ..with_policy(tracking(20.0)) };
+    assert_eq!([0.0, 9.0, 10.0].map(|units| decided(&low, 100, &[units; 15])), [Some(1), Some(45), None]);
+    assert_eq!(decided(&with_policy(tracking(55.0)), 5, &[4.4, 4.4]), Some(8), "binary fractions add no unit");
+}
+
+#[test]
+fn each_policy_has_its_own_pauses_and_its_own_say() {
+    let (high, low) = ([40.0; 2], [7.0; 15]);
+    let pausing = TargetTracking { scale_out_cooldown: Some(60), scale_in_cooldown: Some(60), ..tracking(50.0) };
+    let keeping = TargetTracking { disable_scale_in: Some(true), ..tracking(50.0) };
+    let willing = TargetTracking { disable_scale_in: Some(false), ..tracking(50.0) };
+    for name in ["before", "later"] {
+        let beside = |tracking_too| target(&[(name, tracking_too), ("c", tracking(70.0))]);
+        let paused = ScalableTarget { last_in_ms: Some(0), last_out_ms: Some(NOW_MS - 1), ..beside(pausing) };
+        assert_eq!((decided(&paused, 40, &high), decided(&paused, 40, &low)), (Some(58), None));
+        assert_eq!((decided(&beside(keeping), 40, &high), decided(&beside(keeping), 40, &low)), (Some(80), Some(10)));
+        let expected = ScalingDecision { to: 14, cause: ScalingCause::Low { policy: name.into() } };
+        assert_eq!(decide(&beside(willing), 40, &low, NOW_MS), Some(expected));
+    }
+}
+
+#[test]
+fn the_latest_activities_are_remembered() {
+    let mut target = target_of_none();
+    for number in 0..60 {
+        target.record(ScalingActivity {
+            number,
+            cause: ScalingCause::Minimum,
+            from: 1,
+            to: 2,
+            at_ms: 0,
+            failure: None,
+        });
+    }
+    assert!(target.activities.iter().map(|activity| activity.number).eq(10..60));
 }

@@ -1,5 +1,6 @@
 //! What each change does and when it is refused; ids, coverage and determinism under random changes.
 
+mod access_keys;
 mod authority;
 mod capacity;
 mod functions;
@@ -11,6 +12,7 @@ mod nodes;
 mod recovery;
 mod regions;
 mod resource_policies;
+pub(crate) mod samples;
 mod scaling;
 mod streams;
 mod tables;

@@ -175,3 +175,42 @@ fn nothing_is_renewed_while_some_nodes_are_old() {
     assert_eq!(refused(&mut catalog, renew("new")), AuthorityRefusal::OldNodes.into());
     assert!(AuthorityChange::check_format(&catalog).is_err() && AuthorityChange::check_format(&linkable()).is_ok());
 }
+
+#[test]
+fn each_step_waits_anew_for_each_region_and_hears_no_strangers() {
+    let mut catalog = renewable();
+    let (eu, stranger) = (region(1, "eu-west-1"), region(2, "ap-south-1"));
+    done(&mut catalog, link(std::slice::from_ref(&eu)));
+    let mut late = [heard(&catalog, &eu), taken(&catalog, 1)];
+    done(&mut catalog, renew("new"));
+    for (now_ms, now) in (2_000..).zip([RenewalStep::Trust, RenewalStep::Show, RenewalStep::Forget]) {
+        for change in late.into_iter().chain([heard(&catalog, &stranger), taken(&catalog, 9)]) {
+            assert_eq!(done(&mut catalog, change), Outcome::Unchanged);
+        }
+        late = [heard(&catalog, &eu), taken(&catalog, 1)];
+        all_take(&mut catalog);
+        assert_eq!(step(&catalog), Some(now));
+        assert_eq!(samples::step_at(&mut catalog, late[0].clone(), now_ms), Ok(Outcome::Done));
+    }
+    assert_eq!((step(&catalog), Authorities::of(&catalog).renewed_ms()), (None, Some(2_001)));
+}
+
+#[test]
+fn a_key_is_for_one_purpose_in_one_cluster() {
+    let mut catalog = renewable();
+    let key = |catalog: &Catalog, purpose| Authorities::of(catalog).keys(purpose, 0).expect("the cluster is made").own;
+    let first = key(&catalog, "a");
+    assert_ne!(key(&catalog, "b"), first);
+    catalog.identity.as_mut().expect("the cluster is made").cluster_id += 1;
+    assert_ne!(key(&catalog, "a"), first);
+}
+
+#[test]
+fn codes_of_the_former_authority_hold_into_the_next_renewal() {
+    let mut catalog = renewable();
+    let others = |catalog: &Catalog| Authorities::of(catalog).keys("test", 1_000).expect("the cluster is made").others;
+    let former = others(&catalog);
+    done(&mut catalog, renew("new"));
+    assert!(others(&catalog).len() == 2 && others(&catalog).contains(&former[0]));
+    assert_eq!(done(&mut catalog, renew("old")), Outcome::Unchanged, "a late attempt of the renewal before");
+}

@@ -1,5 +1,8 @@
 //! Functions, their versions and aliases, and tables of the cluster's own.
 
+mod limits;
+mod members;
+
 use super::*;
 
 fn configuration() -> FunctionConfiguration {
@@ -213,7 +216,20 @@ fn functions_take_about_what_they_say() {
     done(&mut catalog, create_with("f", code(1, 10), false));
     let names = || (0..500).map(|number| number.to_string());
     let arn = Some("x".repeat(350));
-    let grown: [&dyn Fn(&mut Function); 4] = [
+    let grown: [&dyn Fn(&mut Function); 7] = [
+        &|function| {
+            let variables = Secret(samples::numbered_tags(0..500, &"x".repeat(20)));
+            std::sync::Arc::make_mut(&mut function.latest).configuration.environment = Some(variables);
+        },
+        &|function| {
+            let statements = samples::numbered_tags(0..500, &"x".repeat(20));
+            function.policies.insert(String::new(), Policy { statements, revision: 1 });
+        },
+        &|function| {
+            let configuration = &mut std::sync::Arc::make_mut(&mut function.latest).configuration;
+            (configuration.role, configuration.handler) = ("x".repeat(500), "x".repeat(500));
+            function.versions = (1..100).map(|number| (number, function.latest.clone())).collect();
+        },
         &|function| function.tags.extend(names().map(|name| (name, "x".repeat(20)))),
         &|function| std::sync::Arc::make_mut(&mut function.latest).configuration.description = "x".repeat(20_000),
         &|function| {

@@ -126,6 +126,7 @@ fn a_mapping_outlives_other_streams() {
     };
     switch(&mut catalog, StreamUpdate::Disable, 1_000);
     switch(&mut catalog, StreamUpdate::Enable(StreamView::KeysOnly), 2_000);
+    assert_eq!(refused(&mut catalog, create_mapping(&table, ID, FUNCTION, true)), CatalogRefusal::NoSuchStream);
     let mut table = TableDescription::clone(catalog.table("t").expect("it is there"));
     table.streams.retain(|stream| stream.status == StreamStatus::Enabled);
     done(&mut catalog, create_mapping(&table, ID, FUNCTION, true));
@@ -140,4 +141,129 @@ fn results_read_as_the_api_spells_them() {
     use ProcessingResult::*;
     assert_eq!([NoRecords, Ok].map(ProcessingResult::text), ["No records processed", "OK"]);
     assert!([Problem, Denied].iter().all(|result| result.text().starts_with("PROBLEM: ")));
+}
+
+#[test]
+fn a_mapping_has_what_was_asked_for_and_a_new_version_with_each_change_but_that_of_its_result() {
+    let (mut catalog, table) = streamed();
+    let (stream, starting, tags) =
+        (table.streams[0].label, StartingPosition::TrimHorizon, samples::numbered_tags(0..1, "a"));
+    let settings = MappingSettings::new(FUNCTION.to_owned());
+    let mut expected = Mapping {
+        id: ID,
+        table: table.id,
+        table_name: "t".into(),
+        stream,
+        starting,
+        settings: settings.clone(),
+        state: MappingState::Creating,
+        enabled: false,
+        version: 0,
+        modified_ms: 2_000,
+        result: ProcessingResult::NoRecords,
+        tags: tags.clone(),
+    };
+    let create = MappingChange::Create { id: ID, table: table.id, stream, starting, settings, enabled: false, tags };
+    let sized = |batch_size| MappingSettings { batch_size, ..MappingSettings::new(FUNCTION.to_owned()) };
+    let update = |batch_size, enabled| MappingChange::Update { id: ID, settings: sized(batch_size), enabled };
+    let ready = |version| MappingChange::Ready { id: ID, version };
+    for (change, state, enabled, batch_size) in [
+        (create, MappingState::Creating, false, 100),
+        (ready(1), MappingState::Disabled, false, 100),
+        (update(5, None), MappingState::Disabled, false, 5),
+        (update(6, Some(true)), MappingState::Enabling, true, 6),
+        (ready(4), MappingState::Enabled, true, 6),
+        (update(7, None), MappingState::Updating, true, 7),
+        (ready(6), MappingState::Enabled, true, 7),
+        (MappingChange::Delete { id: ID }, MappingState::Deleting, true, 7),
+    ] {
+        let (settings, version, modified_ms) = (sized(batch_size), expected.version + 1, expected.modified_ms + 1);
+        expected = Mapping { state, enabled, settings, version, modified_ms, ..expected };
+        let outcome = samples::step_at(&mut catalog, mapping_change(change), modified_ms);
+        assert_eq!(outcome, Ok(Outcome::Mapping(expected.clone().into())));
+        expected.result = [ProcessingResult::Ok, ProcessingResult::Problem][version as usize % 2];
+        let result = mapping_change(MappingChange::Result { id: ID, result: expected.result });
+        assert_eq!([0; 2].map(|_| done(&mut catalog, result.clone())), [Outcome::Done, Outcome::Unchanged]);
+        let is_settled = matches!(state, MappingState::Enabled | MappingState::Disabled);
+        for unfit in [version - 1, version + 1].into_iter().chain(is_settled.then_some(version)) {
+            assert_eq!(done(&mut catalog, mapping_change(ready(unfit))), Outcome::Unchanged);
+        }
+        if !is_settled {
+            assert_eq!(refused(&mut catalog, enable(true)), CatalogRefusal::MappingBusy(ID));
+        }
+        assert_eq!(**catalog.mappings().get(ID).expect("it is there"), expected);
+    }
+}
+
+#[test]
+fn a_mapping_runs_and_has_begun_in_some_states() {
+    use MappingState::*;
+    let (mut catalog, table) = streamed();
+    let Outcome::Mapping(made) = done(&mut catalog, create_mapping(&table, ID, FUNCTION, true)) else {
+        panic!("a mapping")
+    };
+    for state in [Creating, Enabling, Enabled, Updating, Disabling, Disabled, Deleting] {
+        let mapping = Mapping { state, ..Mapping::clone(&made) };
+        assert_eq!(mapping.runs(), [Enabling, Enabled, Updating].contains(&state), "{state:?}");
+        assert_eq!(mapping.has_begun(), ![Creating, Deleting].contains(&state), "{state:?}");
+        assert_eq!(state.name(), format!("{state:?}"));
+    }
+}
+
+/// Gives the catalog so many mappings that are like [`ID`], but of that table and stream.
+fn add_copies(catalog: &mut Catalog, count: usize, table: TableId, stream: StreamLabel) {
+    let sample = Mapping { table, stream, ..Mapping::clone(&catalog.mappings.0[&ID]) };
+    for _ in 0..count {
+        let id = MappingId(1_000 + catalog.mappings.0.len() as u128);
+        catalog.mappings.0.insert(id, Mapping { id, ..sample.clone() }.into());
+    }
+}
+
+#[test]
+fn mappings_of_other_streams_count_only_against_the_bound_of_the_cluster() {
+    let (mut catalog, table) = streamed();
+    let label = table.streams[0].label;
+    done(&mut catalog, create_mapping(&table, ID, FUNCTION, true));
+    assert_eq!(refused(&mut catalog, create_mapping(&table, ID, "another", true)), CatalogRefusal::MappingExists(ID));
+    mapping_ready(&mut catalog);
+    add_copies(&mut catalog, MAPPINGS_OF_STREAM_MAX, table.id, StreamLabel(5));
+    add_copies(&mut catalog, MAPPINGS_OF_STREAM_MAX, TableId(99), label);
+    done(&mut catalog, enable(true));
+    let mut without = catalog.clone();
+    without.mappings.0.remove(&ID);
+    done(&mut without, create_mapping(&table, ID, FUNCTION, true));
+    for (of, count) in
+        [(table.id, MAPPINGS_OF_STREAM_MAX - 2), (TableId(99), MAPPINGS_MAX - 2 * MAPPINGS_OF_STREAM_MAX - 2)]
+    {
+        let mut catalog = catalog.clone();
+        add_copies(&mut catalog, count, of, label);
+        done(&mut catalog, create_mapping(&table, MappingId(1), "last", true));
+        let more = create_mapping(&table, MappingId(2), "more", true);
+        assert!(matches!(refused(&mut catalog, more), CatalogRefusal::LimitExceeded(_)));
+    }
+}
+
+#[test]
+fn all_mappings_of_a_forgotten_stream_are_deleted_once_and_no_others() {
+    let (mut catalog, table) = streamed();
+    done(&mut catalog, create_mapping(&table, ID, FUNCTION, true));
+    add_copies(&mut catalog, 2, table.id, StreamLabel(5));
+    add_copies(&mut catalog, 1, TableId(99), StreamLabel(5));
+    for now_ms in [2_000, 3_000] {
+        catalog.mappings.delete_without_stream(&table, now_ms);
+        let (stays, goes) = ((MappingState::Creating, 1, 1_000), (MappingState::Deleting, 2, 2_000));
+        let all = catalog.mappings().iter().map(|mapping| (mapping.state, mapping.version, mapping.modified_ms));
+        assert_eq!(all.collect::<Vec<_>>(), [stays, goes, goes, stays]);
+    }
+}
+
+#[test]
+fn the_defaults_are_those_of_lambda() {
+    let plain = MappingSettings::new(String::new());
+    assert_eq!(
+        [plain.batch_size, plain.batching_window_s, plain.parallelization, plain.tumbling_window_s],
+        [100, 0, 1, 0]
+    );
+    assert_eq!((plain.retries_max, plain.age_max_s), (None, None));
+    assert!(!plain.bisects && !plain.reports_failures && !plain.counts_events);
 }

@@ -105,3 +105,43 @@ fn all_policies_together_have_a_bound() {
     let smaller = ResourcePolicyChange { table: "u".into(), stream: None, expected: None, document: Some("b".into()) };
     done(&mut catalog, Change::ResourcePolicy(Box::new(smaller)));
 }
+
+#[test]
+fn a_policy_may_grow_by_what_is_left() {
+    let mut catalog = cluster(1);
+    let nearly_all = "a".repeat(RESOURCE_POLICIES_BYTES_MAX - 3);
+    make(&mut catalog, TableSpec { resource_policy: Some(nearly_all.as_str().into()), ..spec("u") });
+    make(&mut catalog, spec("t"));
+    for document in ["aa", "bbb", "ccc"] {
+        done(&mut catalog, put(document, None));
+    }
+    assert!(matches!(refused(&mut catalog, put("dddd", None)), CatalogRefusal::LimitExceeded(_)));
+}
+
+#[test]
+fn a_policy_goes_alone_and_revisions_are_times_that_never_go_back() {
+    let mut catalog = cluster(1);
+    let streamed = |name| TableSpec { stream: Some(StreamView::KeysOnly), ..spec(name) };
+    let id = samples::active(&mut catalog, streamed("t"));
+    let label = Some(catalog.tables[&id].streams[0].label);
+    let mut put_at = |stream, now_ms| {
+        let change = change(stream, Some("a"), Some(ExpectedPolicy::Nothing));
+        revision(&samples::step_at(&mut catalog, change, now_ms).expect("it has none"))
+    };
+    assert_eq!((put_at(None, 5_000), put_at(label, 2_000)), (5_000, 5_001));
+    for (gone, stays) in [(label, None), (None, label)] {
+        let mut catalog = catalog.clone();
+        done(&mut catalog, change(gone, None, None));
+        assert!(catalog.resource_policies.0.keys().eq([&(id, stays)]));
+    }
+    let mut other = TableDescription { id: TableId(99), ..TableDescription::clone(&catalog.tables[&id]) };
+    other.streams.clear();
+    catalog.resource_policies.remove_without_stream(&other);
+    assert_eq!(catalog.resource_policies.0.len(), 2, "what another table forgets is not theirs");
+
+    done(&mut catalog, update("t", TableUpdate { stream: Some(StreamUpdate::Disable), ..TableUpdate::default() }));
+    done(&mut catalog, put("while it is updated", None));
+    ready(&mut catalog, id);
+    let late = samples::step_at(&mut catalog, change(label, Some("b"), None), 1_000 + STREAM_RETENTION_MS);
+    assert_eq!(late, Err(CatalogRefusal::NoSuchStream));
+}

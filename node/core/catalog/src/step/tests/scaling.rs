@@ -1,5 +1,7 @@
 //! Scalable targets, their policies and what is done for them.
 
+mod members;
+
 use super::*;
 
 fn resource(index: Option<&str>, capacity_kind: CapacityKind) -> ScalingResource {

@@ -1,0 +1,61 @@
+//! What all functions together may take.
+
+use super::*;
+use FunctionChangeKind as Kind;
+
+#[test]
+fn the_code_of_all_versions_counts_and_what_adds_none_is_never_refused() {
+    let mut catalog = cluster(1);
+    done(&mut catalog, create_with("g", code(1, 20), true));
+    done(&mut catalog, create_with("f", code(1, 30), false));
+    let upload =
+        |bytes, max| Kind::UpdateCode { code: code(2, bytes), is_arm: None, publish: false, code_bytes_max: Some(max) };
+    let publish = |max| Kind::PublishVersion { sha256: None, description: None, code_bytes_max: Some(max) };
+    for (kind, refusal) in [
+        (upload(31, 71), None),
+        (upload(31, 70), Some(70)),
+        (upload(30, 1), None),
+        (publish(100), None),
+        (publish(99), Some(99)),
+    ] {
+        let outcome = samples::step_at(&mut catalog.clone(), change("f", 2, kind.clone()), 1_000);
+        assert_eq!(outcome.err(), refusal.map(|max| FunctionRefusal::CodeStorageFull { max }.into()), "{kind:?}");
+    }
+    let late = samples::step_at(&mut catalog, update_code(2, 2), 1_001 + UPLOAD_AGE_MS_MAX);
+    assert_eq!(late, Err(FunctionRefusal::UploadTooOld.into()));
+}
+
+#[test]
+fn configurations_that_are_full_may_only_shrink() {
+    let mut catalog = cluster(1);
+    let describe = |name, bytes| {
+        let update = FunctionUpdate { description: Some("x".repeat(bytes)), ..FunctionUpdate::default() };
+        change(name, 2, Kind::UpdateConfiguration(Box::new(update)))
+    };
+    for name in ["f", "g"] {
+        done(&mut catalog, create_with(name, code(1, 10), false));
+    }
+    let room = FUNCTIONS_BYTES_MAX - 2 * crate::step::functions::configuration_bytes(function(&catalog));
+    done(&mut catalog, describe("g", room - 10));
+    done(&mut catalog, describe("f", 10));
+    for more in [describe("f", 11), publish(3), create_with("h", code(1, 10), false)] {
+        assert!(matches!(why(&mut catalog, more), FunctionRefusal::ConfigurationsFull { .. }));
+    }
+    // As if an earlier release had allowed more.
+    let larger = catalog.functions.0.get_mut("g").expect("it is there");
+    std::sync::Arc::make_mut(larger).tags = samples::numbered_tags(0..9, "");
+    done(&mut catalog, change("f", 4, Kind::SetRecursion { allows_recursion: true }));
+    done(&mut catalog, describe("f", 9));
+}
+
+#[test]
+fn a_reservation_replaces_its_own_and_counts_with_all_others() {
+    let mut catalog = cluster(1);
+    let reserve = |name, reserved| change(name, 2, Kind::ReserveConcurrency(Some(reserved)));
+    for name in ["f", "g", "h"] {
+        done(&mut catalog, create_with(name, code(1, 10), false));
+        done(&mut catalog, reserve(name, 299));
+    }
+    done(&mut catalog, reserve("f", 302));
+    assert!(matches!(why(&mut catalog, reserve("f", 303)), FunctionRefusal::Invalid(_)));
+}
