@@ -14,6 +14,8 @@ mod parts;
 mod recovery;
 mod settings;
 mod snapshot;
+#[cfg(test)]
+mod tests;
 
 pub use coordinator::{Coordinator, Transacted};
 pub use recovery::Recovery;
