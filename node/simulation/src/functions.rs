@@ -20,6 +20,27 @@ const MAP_MAX: Duration = Duration::from_secs(4);
 /// A function whose name ends so never fails; or always, after it has seen all its records.
 pub const SOUND: &str = "sound";
 pub const BROKEN: &str = "broken";
+/// It never fails, and takes [`SLOW_CALL`].
+pub const SLOW: &str = "slow";
+pub const SLOW_CALL: Duration = Duration::from_secs(3);
+/// Its invoker never answers, not even at the deadline.
+pub const SILENT: &str = "silent";
+/// Its invoker refuses each call for that reason.
+pub const THROTTLED: &str = "throttled";
+pub const UNAVAILABLE: &str = "unavailable";
+pub const LOOPED: &str = "looped";
+pub const STOPPING: &str = "stopping";
+
+const FATES: [(&str, Fate); 8] = [
+    (SOUND, Fate::Succeeds),
+    (BROKEN, Fate::FailsLast),
+    (SLOW, Fate::Slow),
+    (SILENT, Fate::Silent),
+    (THROTTLED, Fate::Throttled),
+    (UNAVAILABLE, Fate::Unavailable),
+    (LOOPED, Fate::Looped),
+    (STOPPING, Fate::Stopping),
+];
 
 pub fn arn(function: &str) -> String {
     format!("{PREFIX}{function}")
@@ -27,6 +48,14 @@ pub fn arn(function: &str) -> String {
 
 /// What functions have noted, by their ARNs.
 pub type Notes = BTreeMap<String, Vec<Delivery>>;
+
+/// A call of a function whose name says how it goes.
+#[derive(Clone, Debug)]
+pub struct Call {
+    pub at: Duration,
+    pub hops: u8,
+    pub event: Value,
+}
 
 /// How one call goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,6 +72,10 @@ enum Fate {
     Unheard,
     Throttled,
     Unavailable,
+    Slow,
+    Silent,
+    Looped,
+    Stopping,
 }
 
 /// The functions as one node calls them. They run elsewhere: a node's death does not end what it began to note.
@@ -61,12 +94,10 @@ impl Functions {
         Functions { world }
     }
 
-    fn fate(&self, function: &str) -> Fate {
-        if function.ends_with(SOUND) {
-            return Fate::Succeeds;
-        }
-        if function.ends_with(BROKEN) {
-            return Fate::FailsLast;
+    fn fate(&self, function: &str, event: &Value, hops: u8) -> Fate {
+        if let Some((_, fate)) = FATES.into_iter().find(|(name, _)| function.ends_with(name)) {
+            self.world.note_call(function, Call { at: self.world.now(), hops, event: event.clone() });
+            return fate;
         }
         self.world.throw(|dice| match dice.below(100) {
             0..=69 => Fate::Succeeds,
@@ -79,20 +110,24 @@ impl Functions {
         })
     }
 
-    async fn call(&self, function: &str, payload: &Bytes) -> Result<Invoked, InvokeError> {
-        let fate = self.fate(function);
+    async fn call(&self, function: &str, payload: &Bytes, hops: u8) -> Result<Invoked, InvokeError> {
+        let event: Value = serde_json::from_slice(payload).unwrap_or_default();
+        let fate = self.fate(function, &event, hops);
         match fate {
             Fate::Throttled => return Err(InvokeError::Throttled),
             Fate::Unavailable => return Err(InvokeError::Unavailable("the dice say so".to_owned())),
+            Fate::Looped => return Err(InvokeError::Looped),
+            Fate::Stopping => return Err(InvokeError::Stopping),
+            Fate::Silent => std::future::pending().await,
+            Fate::Slow => tokio::time::sleep(SLOW_CALL).await,
             _ => {}
         }
         let pause = |most: Duration| self.world.throw(|dice| dice.between(Duration::ZERO, most));
         tokio::time::sleep(pause(Duration::from_millis(30))).await;
-        let event: Value = serde_json::from_slice(payload).unwrap_or_default();
         // A destination is told of records in a report.
         let records = event.get("payload").unwrap_or(&event)["Records"].as_array().cloned().unwrap_or_default();
         let handled = match fate {
-            Fate::Succeeds | Fate::Unheard | Fate::FailsLast => records.len(),
+            Fate::Succeeds | Fate::Slow | Fate::Unheard | Fate::FailsLast => records.len(),
             _ => self.world.throw(|dice| dice.below(records.len() as u64 + 1)) as usize,
         };
         for record in &records[..handled] {
@@ -128,12 +163,12 @@ impl Invoker for Functions {
         &'a self,
         function: &'a str,
         payload: Bytes,
-        _: u8,
+        hops: u8,
         _: Deadline,
     ) -> BoxFuture<'a, Result<Invoked, InvokeError>> {
         Box::pin(async move {
             self.world.note(|| format!("{function} is called with {} bytes", payload.len()));
-            let outcome = self.call(function, &payload).await;
+            let outcome = self.call(function, &payload, hops).await;
             self.world.note(|| format!("{function}: {outcome:?}"));
             outcome
         })

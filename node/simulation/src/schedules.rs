@@ -9,6 +9,7 @@ pub(crate) mod asking;
 mod caches;
 mod capacity;
 mod catching_up;
+pub(crate) mod consumers;
 mod damage;
 mod entries;
 mod impairments;
@@ -21,6 +22,7 @@ mod regressions;
 mod requests;
 mod stage;
 mod streams;
+pub(crate) mod sweep;
 mod transactions;
 mod triggers;
 
@@ -90,6 +92,8 @@ schedules! {
     ABANDONED_INTENT = "abandoned-intent", transactions::abandoned_intent;
     /// A participant is without a majority for two minutes, from the moment in which it has prepared.
     LONG_AFTER_COMMIT = "long-after-commit", transactions::long_after_commit;
+    /// Transactions are left at each of their steps, many at once, in groups that would fall asleep.
+    SWEEP = "sweep", sweep::sweep;
     /// Of two items one is there at any moment: each goes while the other is read, and comes back.
     PASSED_BATON = "passed-baton", transactions::passed_baton;
     /// An addition's answer is lost, and its second attempt meets a full queue.
@@ -120,6 +124,10 @@ schedules! {
     REGION_LOST = "region-lost", crate::regions::troubles::lost;
     /// Items are deleted while a region with an older write is away. Their tombstones go when it is back, and not before.
     REGION_TOMBSTONES = "region-tombstones", crate::regions::troubles::tombstones;
+    /// A table of many pages gets replicas while nobody writes; later a region is away, and transactions hold items that come to it.
+    REGION_CATCHES_UP = "region-catches-up", crate::regions::troubles::catches_up;
+    /// Items are deleted shortly before all regions stop writing. Their tombstones go all the same.
+    REGIONS_FALL_SILENT = "regions-fall-silent", crate::regions::troubles::fall_silent;
     /// A leader ends in order while all others have just started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a group that sleeps hands over, and nobody hears its successor ask for votes.
@@ -194,6 +202,12 @@ schedules! {
     RESTORE_AT_ROLL_OVER = "restore-at-roll-over", archive::restore_at_roll_over;
     /// A chain is to end while its segments cannot be stored.
     ENDING_WHILE_AWAY = "ending-while-away", archive::ending_while_away;
+    /// Changes wait for the store, and then take several segments. The chain grows until it is larger than its table.
+    SEGMENTS = "segments", archive::segments;
+    /// Changes fill a file long before their interval ends.
+    FULL_SEGMENT = "full-segment", archive::full_segment;
+    /// A leader meets segments that it has not stored: those of an earlier leader, and those of a copy of the cluster.
+    FORKS = "forks", archive::forks;
     /// The recovery period passes three times over.
     RETENTION = "retention", archive::retention;
     /// A schedule of backups meets a store that is away and a node that dies.
@@ -212,6 +226,30 @@ schedules! {
     DISCARDED_RECORDS = "discarded-records", triggers::discarded_records;
     /// A trigger begins at the latest record, is disabled, enabled and deleted; another one outlives its stream.
     ENDS_OF_A_TRIGGER = "ends-of-a-trigger", triggers::ends_of_a_trigger;
+    /// A trigger is changed and disabled during calls, loses its session, and its leader hands over: no record comes twice.
+    CHANGED_TRIGGER = "changed-trigger", triggers::changed_trigger;
+    /// A trigger has many reads and several shards before it, and its table is deleted.
+    TRIGGER_BEHIND = "trigger-behind", triggers::trigger_behind;
+    /// A stream's policy denies a trigger's reads for a while; later its function fails.
+    DENIED_TRIGGER = "denied-trigger", triggers::denied_trigger;
+    /// Calls fail in each way in which they can.
+    FAILING_CALLS = "failing-calls", triggers::failing_calls;
+    /// Destinations refuse what they are told, for a while or for good.
+    DESTINATIONS = "destinations", triggers::destinations;
+    /// A table is the destination of its own trigger, so each report is a record that is given up as well.
+    OWN_DESTINATION = "own-destination", triggers::own_destination;
+    /// A leader dies in the middle of a long backlog; many triggers save their positions through a short queue.
+    SAVED_POSITIONS = "saved-positions", triggers::saved_positions;
+    /// More lanes have records than a node makes calls at once.
+    MANY_CALLS = "many-calls", triggers::many_calls;
+    /// Shards are closed and dropped, while the clock jumps ahead.
+    AGES_OF_SHARDS = "ages-of-shards", consumers::ages_of_shards;
+    /// A table of many pages gets indexes while nobody writes; one of them is without a majority for a while, and is deleted.
+    INDEX_BEHIND = "index-behind", consumers::index_behind;
+    /// Transactions hold expired items in more partitions than are swept at once, while the clock jumps ahead.
+    HELD_EXPIRIES = "held-expiries", consumers::held_expiries;
+    /// An item expires while its partition has a majority, and the cluster has none.
+    FEW_CLOCKS = "few-clocks", consumers::few_clocks;
     /// A new leader is asked for a stream from every place that can be named.
     PLACES_IN_A_STREAM = "places-in-a-stream", streams::places_in_a_stream;
     /// A reader waits for a record: in vain, and until one is written.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::{
     clock::SimulatedClock,
-    functions::Notes,
+    functions::{Call, Notes},
     tasks::{Life, NodeTasks},
 };
 
@@ -55,6 +55,7 @@ pub struct World {
     lives: Mutex<BTreeMap<NodeId, Arc<Life>>>,
     every_life: Mutex<Vec<(NodeId, Arc<Life>)>>,
     notes: Mutex<Notes>,
+    calls: Mutex<BTreeMap<String, Vec<Call>>>,
 }
 
 impl World {
@@ -67,6 +68,7 @@ impl World {
             lives: Mutex::new(BTreeMap::new()),
             every_life: Mutex::default(),
             notes: Mutex::default(),
+            calls: Mutex::default(),
         })
     }
 
@@ -97,6 +99,15 @@ impl World {
     /// What a function was called with, in order.
     pub fn deliveries(&self, function: &str) -> Vec<Delivery> {
         self.notes.lock().get(function).cloned().unwrap_or_default()
+    }
+
+    pub fn note_call(&self, function: &str, call: Call) {
+        self.calls.lock().entry(function.to_owned()).or_default().push(call);
+    }
+
+    /// The calls of a function whose name says how they go, in order.
+    pub fn calls(&self, function: &str) -> Vec<Call> {
+        self.calls.lock().get(function).cloned().unwrap_or_default()
     }
 
     /// The events as text, if they were kept.

@@ -4,13 +4,18 @@ use super::{BEFORE, HOURS_MS, NAMES, Regions, play_with, play_with_settings};
 use crate::{
     faults::heal,
     replicas::rows_of,
-    schedules::{Played, asking::number},
+    schedules::{
+        Played,
+        asking::number,
+        consumers::{backlog, unrest, unrest_after_hand_overs, with_partitions},
+        sweep::{abandon, place},
+    },
 };
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::{Change, RegionChange};
 use stator_environment::{DiskError, Family};
-use stator_item::NodeId;
+use stator_item::{NodeId, TableId};
 use stator_jobs::AllSettings;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -49,11 +54,14 @@ impl Regions {
         self.done(region, Operation::DeleteItem, json!({"Key": {"pk": {"S": pk}}})).await
     }
 
+    fn table(&self, region: usize) -> Result<TableId, String> {
+        let catalog = self.clusters[region].newest_catalog();
+        Ok(catalog.and_then(|catalog| Some(catalog.table("table")?.id)).ok_or("it has no table")?)
+    }
+
     /// Items and tombstones of the table, as the first node of a region stores them.
     fn rows(&self, region: usize) -> Result<usize, String> {
-        let cluster = &self.clusters[region];
-        let table =
-            cluster.newest_catalog().and_then(|catalog| Some(catalog.table("table")?.id)).ok_or("it has no table")?;
+        let (cluster, table) = (&self.clusters[region], self.table(region)?);
         Ok(rows_of(&*cluster.rows(FIRST).ok_or("it has no disk")?, Family::Items, &[table.0]).len())
     }
 
@@ -98,6 +106,14 @@ impl Regions {
         }
         records.retain(|record| record["eventName"] == "REMOVE");
         Ok(records)
+    }
+
+    /// Waits until all regions have all that was written, and the senders know it.
+    async fn come_to_rest(&self) -> Result<(), String> {
+        for cluster in &self.clusters {
+            unrest(cluster).await.map_or(Ok(()), Err)?;
+        }
+        Ok(())
     }
 
     async fn make_global_table(&self) -> Result<(), String> {
@@ -339,5 +355,66 @@ pub(crate) fn overflows(seed: u64) -> Played {
         regions.put(1, "last", number(1)).await?;
         regions.lines.mend_all();
         regions.have([2], "last", number(1)).await
+    })
+}
+
+pub(crate) fn catches_up(seed: u64) -> Played {
+    const PKS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+    play_with_settings(seed, &with_partitions(1), async |regions| {
+        regions.make_table().await?;
+        let large = json!({"S": "x".repeat(150_000)});
+        for pk in PKS {
+            regions.put(0, pk, large.clone()).await?;
+        }
+        regions.make_replicas().await?;
+        regions.come_to_rest().await?;
+        for pk in PKS {
+            regions.have(1..3, pk, large.clone()).await?;
+        }
+
+        // All items come in one message, of which the second region can take only some. One is held for longer than the other.
+        let receiver = &regions.clusters[1];
+        let table = regions.table(1)?;
+        for pk in ["b", "e"] {
+            abandon(receiver, place(table, pk), (table, pk)).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        regions.cut(0, 2);
+        let puts = PKS.map(|pk| json!({"Put": {"TableName": "table", "Item": {"pk": {"S": pk}, "v": number(1)}}}));
+        let transaction = (Operation::TransactWriteItems, json!({"TransactItems": puts}));
+        regions.until(0, transaction, |status, _| (status == 200).then_some(())).await?;
+        for pk in PKS {
+            regions.have([1], pk, number(1)).await?;
+        }
+        sleep(A_WHILE).await;
+        let behind = backlog(&regions.clusters[0], "regions");
+        if behind.count != PKS.len() as u64 || behind.oldest_ms.is_none() {
+            return Err(format!("one region lacks {} changes, and {behind:?} is said to wait", PKS.len()));
+        }
+        regions.lines.mend_all();
+        regions.come_to_rest().await?;
+        unrest_after_hand_overs(&regions.clusters[0], regions.table(0)?).await.map_or(Ok(()), Err)?;
+        regions.equal_items().await.map(drop)
+    })
+}
+
+pub(crate) fn fall_silent(seed: u64) -> Played {
+    play_with_settings(seed, &with_partitions(1), async |regions| {
+        regions.make_global_table().await?;
+        let write_everywhere = async || {
+            for region in 0..3 {
+                regions.put(region, "before-0", number(region)).await?;
+            }
+            Ok::<(), String>(())
+        };
+        // Watermarks are told at once, and then not for a while.
+        write_everywhere().await?;
+        sleep(Duration::from_secs(2)).await;
+        regions.delete(0, "before-1").await?;
+        sleep(Duration::from_secs(3)).await;
+        write_everywhere().await?;
+        sleep(4 * A_WHILE).await;
+        let rows = [regions.rows(0)?, regions.rows(1)?, regions.rows(2)?];
+        if rows == [BEFORE - 1; 3] { Ok(()) } else { Err(format!("of {BEFORE} rows {rows:?} are left")) }
     })
 }

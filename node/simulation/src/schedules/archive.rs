@@ -2,10 +2,12 @@
 
 mod chains;
 mod files;
+mod segments;
 mod story;
 
 pub(super) use chains::{ending_while_away, quota, restore_at_roll_over, retention, roll_over, scheduled_backups};
 pub(super) use files::{dying_bulk_puts, dying_exporter, dying_importer, failing_bucket};
+pub(super) use segments::{forks, full_segment, segments};
 
 use super::{
     Played,

@@ -3,6 +3,7 @@
 use super::{
     Played,
     stage::{ELECTED_WITHIN, HOLDERS, Stage, key, never_quiescent, play},
+    sweep::{abandon, place, unfinished},
 };
 use crate::{
     client::NODE_WAIT,
@@ -12,10 +13,8 @@ use crate::{
 };
 use serde_json::json;
 use stator_api::Operation;
-use stator_cluster::Consistency;
-use stator_item::{Key, KeyPart, NodeId, Timestamp};
+use stator_item::NodeId;
 use stator_jobs::AllSettings;
-use stator_partition::transactions::{Check, Place, Prepare, TransactionId, TransactionWrite};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -164,30 +163,20 @@ pub(super) fn sick_home(seed: u64) -> Played {
         stage.cluster.kill(NodeId(5));
         sleep(ELECTED_WITHIN).await;
         for number in 1..100 {
-            abandon(stage, &stage.pk(number, false), PK).await;
+            abandon(&stage.cluster, place(stage.table, PK), (stage.table, &stage.pk(number, false))).await;
         }
         let pk = stage.pk(0, false);
-        abandon(stage, &pk, &pk).await;
+        abandon(&stage.cluster, place(stage.table, &pk), (stage.table, &pk)).await;
         if !stage.put_next(HOLDERS[0], &pk, NODE_WAIT).await {
             played.note(stage.unserved(HOLDERS[0], &pk, Duration::from_secs(20)).await);
         }
+        // Once their home answers again, they are not tried one at a time any more.
+        sleep(2 * ELECTED_WITHIN).await;
+        stage.bring_back(NodeId(4), &mut played).await;
+        let have_ended = stage.comes(2 * ELECTED_WITHIN, |stage| unfinished(stage) == 0).await;
+        played.note((!have_ended).then(|| format!("{} transactions still wait for their home", unfinished(stage))));
         played
     })
-}
-
-/// Leaves an intent on an item, as a coordinator does that dies.
-async fn abandon(stage: &Stage, pk: &str, home: &str) {
-    let node = stage.cluster.node(HOLDERS[0]).expect("it runs");
-    let [key, home] = [pk, home].map(|pk| Key { hash: KeyPart::String(pk.into()), range: None });
-    let birth = Timestamp { wall_ms: node.environment().clock.wall_ms(), counter: 0, node: 0 };
-    let place = (stage.table, key.token());
-    let prepare = Prepare {
-        transaction: TransactionId { birth, number: node.environment().random.next_u128() },
-        home: Place { table: stage.table, token: home.token() },
-        writes: vec![TransactionWrite::Check(Check { key, options: Default::default() })],
-        request: None,
-    };
-    node.door().ask(place, prepare, Consistency::Strong, node.deadline(NODE_WAIT)).await.expect("an intent");
 }
 
 pub(super) fn many_tokens(seed: u64) -> Played {

@@ -1,11 +1,18 @@
 //! Triggers beyond "every record comes": how few come twice, where those go that a function cannot take, and when none come any more.
 
+mod changes;
+mod failures;
+
+pub(super) use changes::{changed_trigger, denied_trigger, saved_positions, trigger_behind};
+pub(super) use failures::{destinations, failing_calls, many_calls, own_destination};
+
 use super::{
     Played,
     asking::{becomes, change, done, make_streamed, number, unequal},
+    consumers::unrest,
     stage::{AMPLE, HOLDERS, Stage, never_quiescent, play},
 };
-use crate::functions::{BROKEN, SOUND, arn};
+use crate::functions::{BROKEN, Call, SOUND, arn};
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::{Change, Destination, MappingChange, MappingId, MappingSettings, MappingState, StartingPosition};
@@ -39,6 +46,26 @@ async fn map(stage: &Stage, number: u128, starting: StartingPosition, settings: 
     .await;
     becomes_state(stage, id, Some(MappingState::Enabled)).await;
     id
+}
+
+async fn update(stage: &Stage, id: MappingId, settings: MappingSettings, enabled: bool) {
+    change_mapping(stage, MappingChange::Update { id, settings, enabled: Some(enabled) }).await;
+    becomes_state(stage, id, Some(if enabled { MappingState::Enabled } else { MappingState::Disabled })).await;
+}
+
+fn calling(function: &str) -> MappingSettings {
+    MappingSettings::new(arn(function))
+}
+
+fn calls(stage: &Stage, function: &str) -> Vec<Call> {
+    stage.cluster.world.calls(&arn(function))
+}
+
+/// The calls of a function, once so many have begun.
+async fn called(stage: &Stage, function: &str, count: usize) -> Vec<Call> {
+    let has_come = stage.comes(AMPLE, |stage| calls(stage, function).len() >= count).await;
+    assert!(has_come, "{function} is never called {count} times");
+    calls(stage, function)
 }
 
 /// All to one item, with a lull behind each.
@@ -127,8 +154,7 @@ pub(super) fn ends_of_a_trigger(seed: u64) -> Played {
         write(stage, 0..2).await;
         let id = map(stage, 1, StartingPosition::Latest, settings.clone()).await;
         write(stage, 2..4).await;
-        change_mapping(stage, MappingChange::Update { id, settings: settings.clone(), enabled: Some(false) }).await;
-        becomes_state(stage, id, Some(MappingState::Disabled)).await;
+        update(stage, id, settings.clone(), false).await;
         write(stage, 4..6).await;
         played.note(unequal("a disabled trigger has brought", seen(stage, SOUND, 3).await, vec![2, 3]));
         change_mapping(stage, MappingChange::Update { id, settings: settings.clone(), enabled: Some(true) }).await;
@@ -147,7 +173,12 @@ pub(super) fn ends_of_a_trigger(seed: u64) -> Played {
         .await;
         let is_active = |answer: &Json| answer["Table"]["TableStatus"] == "ACTIVE";
         becomes(stage, Operation::DescribeTable, json!({"TableName": TABLE}), is_active).await;
-        write(stage, 9..20).await;
+        write(stage, 9..15).await;
+        // The records of the next stream are not its business, and do not wait for it.
+        let next = json!({"StreamEnabled": true, "StreamViewType": "NEW_IMAGE"});
+        done(stage, Operation::UpdateTable, json!({"TableName": TABLE, "StreamSpecification": next})).await;
+        write(stage, 15..20).await;
+        played.note(unrest(&stage.cluster).await);
         played.note(unequal("two triggers have brought", seen(stage, SOUND, 8).await, vec![2, 3, 4, 5, 8]));
         played
     })
