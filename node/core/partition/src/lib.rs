@@ -11,6 +11,8 @@
 
 // The spine.
 pub mod apply;
+#[cfg(test)]
+mod asking;
 mod change_log;
 pub mod check;
 pub mod codec;

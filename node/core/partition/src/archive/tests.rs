@@ -1,9 +1,12 @@
 //! Chains keep the log, cuts end milliseconds, and fills end with their seal.
 
+mod chains;
+mod items;
+
 use super::*;
 use crate::{
     Ask, Command,
-    items::Put,
+    asking::*,
     testing::{Leader, command, table},
     transactions::{Finish, Place, Prepare, TransactionId, TransactionWrite},
 };
@@ -19,20 +22,14 @@ fn kept(leader: &Leader) -> Vec<u64> {
     leader.replica.state.archive().chains.keys().map(|chain| chain.0).collect()
 }
 
-fn read<A: Ask>(leader: &Leader, asked: A) -> A::Answer {
-    A::answered(leader.read(&asked.into())).unwrap()
-}
-
 fn times(leader: &Leader) -> Vec<u64> {
-    let read = read(leader, ReadChanges { after: SequenceNumber(0), bytes_max: u64::MAX });
+    let read = ask(leader, ReadChanges { after: SequenceNumber(0), bytes_max: u64::MAX });
     read.changes.iter().map(|change| change.at_ms).collect()
 }
 
-fn put(line: &str) -> Put {
-    match command(line) {
-        Command::Put(put) => put,
-        other => panic!("{other:?}"),
-    }
+/// Of items as `a=1 n=5`.
+fn fill_of(items: impl IntoIterator<Item = impl std::fmt::Display>) -> Fill {
+    Fill { items: items.into_iter().map(|item| put(&format!("put {item}"))).map(|put| (put.key, put.item)).collect() }
 }
 
 #[test]
@@ -62,7 +59,7 @@ fn the_log_is_kept_from_the_beginning_of_a_chain_until_it_is_stored() {
     leader.write(&command("put a=3")).unwrap();
     assert_eq!(times(&leader).len(), 2);
     assert!(leader.replica.state.owes_consumers());
-    assert_eq!(read(&leader, ShowArchive).stored_ms, Some(999));
+    assert_eq!(ask(&leader, ShowArchive).stored_ms, Some(999));
 
     let (chain, from) = (ChainId(1), LogProgress::default());
     let to = LogProgress { up_to: SequenceNumber(1), ..from };
@@ -101,7 +98,7 @@ fn a_copy_is_read_in_pages_and_fills_another_table_until_that_is_sealed() {
     let (mut source, mut target) = (Leader::of(table(true, false)), Leader::of(table(true, false)));
     (0..5).for_each(|number| drop(source.write(&command(&format!("put a={number} r=1 n={number}")))));
     let (mut rows, mut after) = (Vec::new(), Bytes::new());
-    while let CopyPage { rows: page, is_last: false, .. } = read(&source, ReadCopy { after, bytes_max: 1 }) {
+    while let CopyPage { rows: page, is_last: false, .. } = ask(&source, ReadCopy { after, bytes_max: 1 }) {
         after = page[0].key.clone();
         rows.extend(page);
     }

@@ -1,5 +1,7 @@
 //! A sound partition has no findings; each kind of damage has its own.
 
+mod damage;
+
 use super::check;
 use crate::{
     FamilyKind,

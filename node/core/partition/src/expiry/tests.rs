@@ -1,5 +1,7 @@
 //! Items leave when they have expired, and as they stand then; their order is always that of the items.
 
+mod limits;
+
 use super::*;
 use crate::items::key_of_row;
 use crate::{

@@ -2,16 +2,23 @@
 
 mod comparison;
 mod ends;
+mod receiving;
 mod search;
+mod sessions;
+mod sources;
 
-use super::{Backfill, CHANGE_LOG_BYTES_MAX, Delivered, Delivery, FeedStatus, MoveFeed, ReadFeed, Receiver, Session};
+use super::{
+    Backfill, CHANGE_LOG_BYTES_MAX, Delivered, Delivery, Feed, FeedStatus, IndexRow, MoveFeed, ReadFeed, Receiver,
+    Session,
+};
 use crate::{
     Close, Command, FamilyKind, Outcome, Refusal, Reply,
+    asking::*,
     capacity::Units,
     check::{Compared, Stored, check, compare_index},
     global_indexes::ShowFeeds,
     items::IndexCount,
-    testing::{Leader, Replica, TABLE, command, table},
+    testing::{Leader, Replica, TABLE, command, item, table},
     vectors::vector,
 };
 use bytes::Bytes;
@@ -72,6 +79,31 @@ fn described(version: u64, indexes: &[TableId]) -> TableDescription {
         global_indexes: indexes.iter().map(|id| global_index(*id)).collect(),
         ..table(false, false)
     }
+}
+
+fn range(first: u64, last: u64) -> TokenRange {
+    TokenRange { first: Token(first), last: Token(last) }
+}
+
+/// A row of `BY_N` at that token, of so many bytes.
+fn index_row(sequence: u64, token: u64, bytes: Option<usize>) -> IndexRow {
+    let (key, _) = stator_item::key::token_bounds(BY_N, IndexNumber::ITEMS, Token(token), Token(token));
+    let value = bytes.map(|bytes| row::encode_row(&Default::default(), &item(&format!("s={}", "x".repeat(bytes - 1)))));
+    IndexRow { sequence: SequenceNumber(sequence), key: key.into(), value: value.map(Bytes::from) }
+}
+
+/// The only partition of an index.
+fn index_of(table: &TableDescription, index: TableId) -> Leader {
+    Leader::with(Replica::of(PartitionId(9), index, TokenRange::ALL), table.clone())
+}
+
+/// Brings the only partition of an index all that is behind the source's cursor, which stays.
+fn bring(source: &Leader, receiver: &mut Leader) {
+    let (index, tokens) = (receiver.replica.state.table(), source.replica.state.tokens());
+    let feed = ask(source, ReadFeed { index, after: None, bytes_max: u64::MAX });
+    let Feed { begun, after, up_to, changes, page, .. } = *feed;
+    let page = page.map(|(rows, _)| rows).unwrap_or_default();
+    tell(receiver, Delivery { index, source: tokens, begun, after, up_to, changes, page });
 }
 
 /// What an index must hold of an item, by this test's own reckoning.
@@ -304,6 +336,15 @@ impl Cluster {
                 }
             }
         }
+    }
+
+    /// Every partition sees the rows of all, as on one node.
+    fn share_rows(&mut self) {
+        let receivers = self.receivers.values_mut().map(|(_, leader)| leader);
+        let mut stores: Vec<_> =
+            self.sources.iter_mut().chain(receivers).map(|leader| rows(&mut leader.replica)).collect();
+        let all: BTreeMap<Vec<u8>, Bytes> = stores.iter().flat_map(|rows| (**rows).clone()).collect();
+        stores.iter_mut().for_each(|rows| **rows = all.clone());
     }
 
     /// Whatever is on its way, what has arrived is what it must be.

@@ -82,7 +82,7 @@ mod tests {
             }
             let counted: BTreeMap<u32, Counted> = sketch.counted().map(|(key, counted)| (*key, counted)).collect();
             let error_max = (stream.len() / KEYS_MAX) as u64;
-            prop_assert!(counted.len() <= KEYS_MAX);
+            prop_assert_eq!(counted.len(), exact.len().min(KEYS_MAX));
             prop_assert_eq!(sketch.by_count.len(), counted.len());
             prop_assert_eq!(counted.values().map(|it| it.requests).sum::<u64>(), stream.len() as u64);
             for (key, Counted { requests, too_many_by }) in &counted {

@@ -1,8 +1,10 @@
 use super::*;
 use crate::{
+    asking::put,
     items::{Count, Get, GlobalWrite, ItemsAs, Page, PageRange, Put, WriteOptions},
+    testing::{Leader, table},
     throttle::{Limit, Throttled},
-    transactions::{Place, Prepare, TransactionId, TransactionWrite},
+    transactions::{Place, Prepare, Prepared, TransactOne, TransactedOne, TransactionId, TransactionWrite},
 };
 use stator_catalog::{CapacityKind, TokenRange};
 use stator_item::{IndexNumber, Timestamp, Token};
@@ -32,6 +34,17 @@ fn page(range: PageRange) -> Command {
         fetch_items: false,
         items_as: ItemsAs::Encoded,
     })
+}
+
+fn throttled() -> Throttled {
+    Throttled {
+        table: "t".into(),
+        index: Some("i".into()),
+        kind: CapacityKind::Write,
+        limit: Limit::Partition,
+        is_on_demand: false,
+        entry: Some(Bytes::from_static(b"hot")),
+    }
 }
 
 fn shown(told: Vec<Contributor>) -> Vec<(List, AskedKey, u64)> {
@@ -65,15 +78,7 @@ fn writes_name_the_entries_that_they_come_to() {
     let write = |row_key| GlobalWrite { row_key: Bytes::from_static(row_key), ..GlobalWrite::default() };
     let written = Written { global_writes: vec![write(b"old"), write(b"new")], ..Written::default() };
     assert_eq!(row_keys(&Ok(Reply::Written(written))), ["old", "new"]);
-    let throttled = Throttled {
-        table: "t".into(),
-        index: Some("i".into()),
-        kind: CapacityKind::Write,
-        limit: Limit::Partition,
-        is_on_demand: false,
-        entry: Some(Bytes::from_static(b"hot")),
-    };
-    assert_eq!(row_keys(&Err(Refusal::Throttled(Box::new(throttled)))), ["hot"]);
+    assert_eq!(row_keys(&Err(Refusal::Throttled(Box::new(throttled())))), ["hot"]);
     assert_eq!(row_keys(&Ok(Reply::Done)), [""; 0]);
 }
 
@@ -122,4 +127,63 @@ fn counts_last_for_two_hours() {
     assert_eq!(at(1.0, "a"), vec![(key("a", None), 2)]);
     assert_eq!(at(2.0, "b"), vec![(key("a", None), 1), (key("b", None), 1)]);
     assert_eq!(at(4.0, "c"), vec![(key("c", None), 1)]);
+}
+
+#[test]
+fn each_hour_is_counted_from_its_own_beginning() {
+    let at = |seconds: u64| Duration::from_secs(50_000 + seconds);
+    let mut insights = Insights::new(InsightsMode::ThrottledKeys, at(0));
+    // When it is told, whether a request comes before, and the counts of this hour and of the one before.
+    for (second, is_asked, expected) in [
+        (1, true, &[1][..]),
+        (3_599, true, &[2]),
+        (3_600, true, &[1, 2]),
+        (3_601, true, &[2, 2]),
+        (7_199, true, &[3, 2]),
+        (7_200, false, &[3]),
+        (7_201, true, &[1, 3]),
+        (14_399, false, &[1]),
+        (14_400, true, &[1, 1]),
+        (21_599, false, &[]),
+    ] {
+        if is_asked {
+            insights.count(&key("a", None), Came::Throttled, at(second));
+        }
+        let counts: Vec<u64> = insights.tell(at(second)).iter().map(|told| told.counted.requests).collect();
+        assert_eq!(counts, expected, "{second}");
+    }
+}
+
+#[test]
+fn the_top_of_each_list_is_that_of_the_sums() {
+    let told = |list, (hash, requests, too_many_by)| Contributor {
+        list,
+        key: key(hash, None),
+        counted: Counted { requests, too_many_by },
+    };
+    let of_lists = |counts: &[(&'static str, u64, u64)]| -> Vec<Contributor> {
+        let lists = [List::AccessedItems, List::ThrottledItems].into_iter();
+        lists.flat_map(|list| counts.iter().map(move |count| told(list, *count))).collect()
+    };
+    let all = of_lists(&[("a", 4, 0), ("b", 5, 0), ("c", 3, 1), ("c", 4, 2)]);
+    assert_eq!(top(all, 2), of_lists(&[("c", 7, 3), ("b", 5, 0)]));
+}
+
+#[test]
+fn transactions_count_like_writes_and_only_capacity_throttles() {
+    let of_entry = |row_key: &'static str| Written {
+        global_writes: vec![GlobalWrite { row_key: row_key.into(), ..GlobalWrite::default() }],
+        ..Written::default()
+    };
+    let (timestamp, written) = (Timestamp::MIN, vec![of_entry("one"), of_entry("other")]);
+    let one = Reply::Transacted(TransactedOne { timestamp, written: written.clone() });
+    for reply in [one, Reply::Prepared(Prepared { timestamp, written })] {
+        assert_eq!(entries(&Ok(reply)).cloned().collect::<Vec<_>>(), ["one", "other"]);
+    }
+    let mut leader = Leader::of(table(false, false));
+    let writes = vec![TransactionWrite::Put(put("put a=1 if attribute_exists(a)"))];
+    let cancelled = leader.write(&TransactOne { writes, request: None, elsewhere: None }.into());
+    assert!(matches!(cancelled, Err(Refusal::Cancelled(_))));
+    let outcomes = [cancelled, Err(Refusal::Throttled(Box::new(throttled()))), Err(Refusal::TooOld)];
+    assert_eq!(outcomes.each_ref().map(Came::of), [Some(Came::Accessed), Some(Came::Throttled), None]);
 }

@@ -1,10 +1,15 @@
 //! Regions of one partition each, which exchange what they write in any order.
 
+mod deletes;
+mod hand;
+mod sending;
 mod states;
+mod versions;
 
 use super::*;
 use crate::{
     Command, FamilyKind, Refusal, Reply,
+    asking::*,
     expiry::{Expire, Window},
     regions::tombstones,
     rows::{EXPIRIES, TOMBSTONES},

@@ -1,5 +1,7 @@
 //! Streams of a partition: what their shards hold, and how shards open, roll, close and go.
 
+mod limits;
+
 use super::*;
 use crate::{
     Close, Command, Refusal, Reply,

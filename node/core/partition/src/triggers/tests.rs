@@ -1,5 +1,7 @@
 //! Positions: what counts as dealt with, and who may move them.
 
+mod changes;
+
 use super::*;
 use crate::{
     Close, Command, Refusal, Reply,

@@ -194,6 +194,7 @@ mod tests {
         let text = Item::from([("v".to_owned(), Value::List(vec![Value::Number(Number::ZERO), Value::Null]))]);
         for (wrong, says) in [
             (item(&["1"]), "Invalid size for parameter v, Expected: 2, Actual: 1. IndexName: i"),
+            (item(&["1", "2", "3"]), "Invalid size for parameter v, Expected: 2, Actual: 3. IndexName: i"),
             (set, "Invalid type for parameter v, Expected: L, Actual: NS. IndexName: i"),
             (text, "Invalid type for parameter v[1], Expected: N, Actual: NULL. IndexName: i"),
             (item(&["1", "1e39"]), "Invalid value for parameter v[1], Expected: a 32-bit float. IndexName: i"),
@@ -211,6 +212,20 @@ mod tests {
         assert_eq!(distance(DistanceFunction::Cosine, &one, &[-1.0, 0.0, 0.0, 0.0]), 2.0);
         assert_eq!(distance(DistanceFunction::Euclidean, &one, &tenfold), 9.0);
         assert_eq!(distance(DistanceFunction::DotProduct, &one, &tenfold), -10.0);
+    }
+
+    #[test]
+    fn a_vector_that_points_nowhere_is_at_a_right_angle_to_all() {
+        assert_eq!(distance(DistanceFunction::Cosine, &[0.0, 0.0], &[1.0, 2.0]), 1.0);
+        assert_eq!(distance(DistanceFunction::Cosine, &[1.0, 2.0], &[0.0, 0.0]), 1.0);
+    }
+
+    #[test]
+    fn an_entry_has_its_vector_in_the_size_of_its_index() {
+        let vector = encode(&schema(2), &item(&["1", "-0.5"])).expect("it fits");
+        let entry = row::item_encoding(&Item::from([("v".to_owned(), vector)]));
+        assert_eq!(of_entry(&schema(2), &entry).ok(), Some(&encoded(&[1.0, -0.5])[..]));
+        assert!(of_entry(&schema(1), &entry).is_err() && of_entry(&schema(3), &entry).is_err());
     }
 
     /// Their squares are no 32-bit floats.
@@ -239,7 +254,10 @@ mod tests {
             let euclidean = pairs().map(|(one, other)| (one - other).powi(2)).sum::<f64>().sqrt();
             prop_assert!(close(distance(DistanceFunction::DotProduct, &one, &other), -dot));
             prop_assert!(close(distance(DistanceFunction::Euclidean, &one, &other), euclidean));
-            prop_assert!(distance(DistanceFunction::Cosine, &one, &one) < 1e-6);
+            let length = |vector: &[f32]| vector.iter().map(|value| f64::from(*value).powi(2)).sum::<f64>().sqrt();
+            let cosine = dot / length(&one) / length(&other);
+            prop_assert!(close(distance(DistanceFunction::Cosine, &one, &other), 1.0 - cosine));
+            prop_assert!((0.0..1e-6).contains(&distance(DistanceFunction::Cosine, &one, &one)));
         }
 
         #[test]

@@ -7,7 +7,7 @@ fn source() -> Leader {
 }
 
 fn receiver() -> Leader {
-    Leader::with(Replica::of(PartitionId(9), BY_N, TokenRange::ALL), described(1, &[BY_N]))
+    index_of(&described(1, &[BY_N]), BY_N)
 }
 
 fn delivery(after: u64, up_to: u64) -> Command {

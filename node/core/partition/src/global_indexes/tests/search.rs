@@ -3,10 +3,10 @@
 use super::*;
 use crate::{
     items::PageRange,
-    testing::{self, item},
-    vectors::{Nearest, Search, SearchRange, SearchResult},
+    testing,
+    vectors::{Nearest, SEARCH_BYTES_MAX, Search, SearchRange, SearchResult},
 };
-use stator_expression::{Path, Projection};
+use stator_expression::{Path, Placeholders, Projection, SearchCondition, SearchSchema};
 
 const ITEMS: u64 = 12;
 
@@ -22,6 +22,7 @@ fn searched() -> Cluster {
     cluster.write("put a=50 s=p");
     cluster.write("put a=51 v=[0,0]");
     cluster.settle();
+    cluster.share_rows();
     cluster
 }
 
@@ -52,6 +53,7 @@ fn found(cluster: &Cluster, index: TableId, search: &Search) -> (Vec<(f64, Item)
                 other => panic!("{other:?}"),
             };
             stretches += 1;
+            assert!(stretches < 99, "the search does not come to an end");
             found.nearest.into_iter().for_each(|neighbour| nearest.add(neighbour));
             after = found.stopped;
             if after.is_none() {
@@ -115,4 +117,82 @@ fn only_an_index_of_vectors_is_searched_and_no_such_index_is_paged() {
     assert!(refused(ask(BY_N, &Command::Search(Box::new(all.clone())))));
     assert!(refused(ask(NEAR, &Command::Search(Box::new(Search { vector: vec![1.0], ..all })))));
     assert!(refused(ask(NEAR, &Command::Page(testing::page(0, PageRange::Tokens(TokenRange::ALL))))));
+}
+
+/// The only partition of `NEAR_ALL`, with the entries of these items.
+fn searched_alone(distance: DistanceFunction, lines: impl IntoIterator<Item = String>) -> Leader {
+    let mut table = described(1, &[NEAR_ALL]);
+    table.global_indexes[0].vector.as_mut().expect("it is of vectors").distance = distance;
+    let (mut source, mut receiver) = (Leader::of(table.clone()), index_of(&table, NEAR_ALL));
+    write_all(&mut source, lines);
+    bring(&source, &mut receiver);
+    receiver
+}
+
+#[test]
+fn as_many_are_found_as_are_asked_for_of_those_that_pass_the_filter() {
+    let cluster = searched();
+    let (names, values) = (BTreeMap::new(), [(":odd".to_owned(), item("i=1")["i"].clone())].into());
+    let condition = SearchCondition::parse("i = :odd", &Placeholders::new(&names, &values)).unwrap();
+    let odd = condition.resolve(&SearchSchema { hash: None, filters: vec![("i", KeyType::Number)] }).unwrap().filter;
+    for (filter, all) in [(None, (0..12).chain([0]).collect::<Vec<u8>>()), (odd, (1..12).step_by(2).collect())] {
+        let mut all: Vec<f64> = all.into_iter().map(f64::from).collect();
+        all.sort_by(f64::total_cmp);
+        for (nearest_max, bytes_max) in (1..15).flat_map(|most| [(most, 1), (most, u64::MAX)]) {
+            let asked = Search {
+                nearest_max,
+                bytes_max,
+                filter: filter.clone(),
+                ..search(SearchRange::Tokens(TokenRange::ALL))
+            };
+            let distances: Vec<f64> =
+                found(&cluster, NEAR_ALL, &asked).0.iter().map(|(distance, _)| *distance).collect();
+            assert_eq!(distances, all[..nearest_max.min(all.len())], "{nearest_max} in stretches of {bytes_max}");
+        }
+    }
+}
+
+#[test]
+fn a_stretch_ends_at_its_bytes_its_tokens_and_its_distance() {
+    let mut index = searched_alone(DistanceFunction::DotProduct, (1..=4).map(|a| format!("put a={a} v=[{a},7]")));
+    let row_keys = own_rows(&index.replica, IndexNumber::ITEMS);
+    let row_bytes = rows(&mut index.replica)[&row_keys[0][..]].len() as u64;
+    let token = |at: usize| stator_item::key::row_key_token(&row_keys[at]).unwrap().1.0;
+    let all = Search { vector: vec![1.0, 0.0], nearest_max: 9, ..search(SearchRange::Tokens(TokenRange::ALL)) };
+    let middle = Search { range: SearchRange::Tokens(range(token(1), token(2))), ..all.clone() };
+    for (asked, looked_at, stopped) in [
+        (all.clone(), 0..4, None),
+        (Search { bytes_max: row_bytes, ..all.clone() }, 0..1, Some(0)),
+        (Search { bytes_max: row_bytes + 1, after: Some(row_keys[0].clone()), ..all.clone() }, 1..3, Some(2)),
+        (Search { after: Some(Bytes::new()), ..middle.clone() }, 1..3, None),
+        (Search { after: Some(row_keys[3].clone()), ..middle }, 0..0, None),
+    ] {
+        let found = ask(&index, asked);
+        let mut found_keys: Vec<Bytes> = found.nearest.into_iter().map(|one| one.row_key).collect();
+        found_keys.sort();
+        assert_eq!(
+            (found.vectors_bytes, found.stopped),
+            (8 * looked_at.len() as u64, stopped.map(|at: usize| row_keys[at].clone()))
+        );
+        assert_eq!(found_keys, row_keys[looked_at]);
+    }
+    let near = ask(&index, Search { distance_max: Some(-3.0), ..all.clone() });
+    assert_eq!((near.nearest.iter().map(|one| one.distance).collect(), near.vectors_bytes), (vec![-4.0, -3.0], 32));
+
+    index.replica.state.progress.tokens = range(0, 0);
+    for range in [SearchRange::Tokens(range(1, 9)), SearchRange::Hash(KeyPart::String("p".to_owned()))] {
+        assert_eq!(refusal(&mut index, Search { range, ..all.clone() }), Some(Refusal::StaleEpoch { current: 1 }));
+    }
+    assert!(!Command::from(all.clone()).must_be_strong());
+    assert_needs_table(all);
+}
+
+#[test]
+fn a_reply_ends_with_the_item_that_makes_it_too_large() {
+    let text = "x".repeat(SEARCH_BYTES_MAX / 42);
+    let index = searched_alone(DistanceFunction::Euclidean, (0..44).map(|a| format!("put a={a} y={text} v=[{a},0]")));
+    let all = Search { nearest_max: 99, ..search(SearchRange::Tokens(TokenRange::ALL)) };
+    assert_eq!(ask(&index, all.clone()).nearest.last().map(|last| last.distance), Some(41.0));
+    let projection = Some(Projection::of(vec![Path::attribute("a".to_owned())]));
+    assert_eq!(ask(&index, Search { projection, ..all }).nearest.len(), 44, "only what is answered counts");
 }

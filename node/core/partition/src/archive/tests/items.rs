@@ -1,0 +1,136 @@
+//! Items and changes as the archive reads them, and as it fills them in again.
+
+use super::*;
+use crate::{
+    regions::{ItemVersion, Merge, Replicate},
+    streams::STREAM_BYTES_MAX,
+    testing::show_item,
+};
+use stator_changelog::ChangedBy;
+use stator_item::RegionId;
+
+/// Without table and index.
+fn from_token(row_key: &Bytes) -> Bytes {
+    row_key.slice(10..)
+}
+
+fn change(key: &str, at_ms: u64, old: Option<&str>, new: Option<&str>) -> ItemChange {
+    let image = |rest| put(&format!("put {key} {rest}")).item;
+    ItemChange { key: from_token(&row_key_of(key)), at_ms, old: old.map(image), new: new.map(image) }
+}
+
+#[test]
+fn a_copy_has_each_item_of_its_partition_once_whatever_the_pages() {
+    let leader = among_neighbours(&table(true, true), |leader| {
+        (2_000..2_020).for_each(|ms| write_at(leader, ms, &format!("put a={ms} r=1 n=1")));
+    });
+    let row_keys = own_rows(&leader.replica, IndexNumber::ITEMS);
+    let read = |after: &[u8], bytes_max| ask(&leader, ReadCopy { after: after.to_vec().into(), bytes_max });
+    let whole = read(&[], u64::MAX);
+    let keys: Vec<Bytes> = whole.rows.iter().map(|row| row.key.clone()).collect();
+    assert_eq!(keys, row_keys.iter().map(from_token).collect::<Vec<_>>());
+    assert_eq!(
+        (whole.is_last, whole.read_at, whole.written_ms.len()),
+        (true, SequenceNumber(keys.len() as u64), keys.len())
+    );
+    for (row, written_ms) in whole.rows.iter().zip(&whole.written_ms) {
+        assert_eq!(show_item(&row.item), format!("a={written_ms} n=1 r=1"));
+    }
+    let second = crate::ReadRow::get(&leader.replica.store, &row_keys[1]).unwrap().unwrap();
+    let second_bytes = (row_keys[1].len() + second.len()) as u64;
+    for (bytes_max, end) in [(second_bytes, 2), (second_bytes + 1, 3)] {
+        let page = read(&keys[0], bytes_max);
+        assert_eq!((&page.rows[..], page.is_last), (&whole.rows[1..end], false));
+    }
+    for behind_all in [&keys[keys.len() - 1][..], &[0xff; 9]] {
+        assert_eq!(read(behind_all, 1), CopyPage { rows: Vec::new(), written_ms: Vec::new(), ..whole.clone() });
+    }
+}
+
+#[test]
+fn changes_come_in_order_with_both_images_from_the_first_that_is_kept() {
+    let mut leader = Leader::of(table(false, false));
+    tell_all(&mut leader, [keep(1, &[1])]);
+    for (ms, line) in [(2_000, "put a=1 n=1"), (3_000, "put a=1 n=22222"), (4_000, "delete a=1")] {
+        write_at(&mut leader, ms, line);
+    }
+    let all = [
+        change("a=1", 2_000, None, Some("n=1")),
+        change("a=1", 3_000, Some("n=1"), Some("n=22222")),
+        change("a=1", 4_000, Some("n=22222"), None),
+    ];
+    let read = |after, bytes_max| ReadChanges { after: SequenceNumber(after), bytes_max };
+    let of = |after: u64, up_to: u64| Changes {
+        changes: all[after as usize..up_to as usize].to_vec(),
+        up_to: SequenceNumber(up_to),
+    };
+    assert_eq!(ask(&leader, read(0, u64::MAX)), of(0, 3));
+    let from = LogProgress::default();
+    tell(&mut leader, MoveChain::Log { chain: ChainId(1), from, to: LogProgress { up_to: SequenceNumber(1), ..from } });
+    assert_eq!([1, 2, 3].map(|after| ask(&leader, read(after, 1))), [of(1, 2), of(2, 3), of(3, 3)]);
+    let sized = ItemChange { key: "k".into(), at_ms: 0, old: Some("ab".into()), new: Some("cdef".into()) };
+    assert_eq!(sized.bytes(), 7);
+}
+
+#[test]
+fn a_write_of_another_region_happens_when_it_arrives() {
+    let (own, other) = (RegionId(1 << 31 | 1), RegionId(1 << 31 | 2));
+    let mut leader = Leader::of(table(false, false));
+    tell(&mut leader, Replicate { version: 1, region: own, to: [other].into(), lost: BTreeSet::new() });
+    tell_all(&mut leader, [keep(1, &[1])]);
+    leader.now_ms = 5_000;
+    let written = |line, wall_ms| {
+        let (put, version) = (put(line), Timestamp { wall_ms, counter: 0, node: other.0 });
+        ItemVersion { key: put.key, version, item: Some(put.item), by: ChangedBy::Client }
+    };
+    tell(&mut leader, Merge { items: vec![written("put a=1", 2_000), written("put a=2", 90_000)] });
+    write_at(&mut leader, 6_000, "put a=2 n=1");
+    leader.now_ms = 7_000;
+    leader.evaluate(&command("put a=3"));
+    // It shares its entry with the one before, and changes no item.
+    write_at(&mut leader, 8_000, "delete a=4");
+    assert_eq!(times(&leader), [5_000, 5_000, 6_000, 7_000]);
+    assert_eq!(ask(&leader, ShowArchive).stored_ms, Some(4_999));
+    let touched = ask(&leader, ReadChanges { after: SequenceNumber(4), bytes_max: 1 });
+    assert_eq!(touched, Changes { changes: Vec::new(), up_to: SequenceNumber(5) });
+}
+
+#[test]
+fn a_fill_leaves_what_puts_of_its_items_would() {
+    let items = ["a=1 r=1 n=1", "a=2 r=1 s=p", "a=1 r=2 n=2", "a=1 r=1 n=3", "a=1 r=1 n=3", "a=2 r=1 i=4"];
+    let [filled, written] = [true, false].map(|is_fill| {
+        let mut leader = Leader::of(table(true, true));
+        write_all(&mut leader, [format!("put {}", items[0])]);
+        leader.now_ms = 2_000;
+        match is_fill {
+            true => tell(&mut leader, fill_of(items)),
+            false => write_all(&mut leader, items.map(|item| format!("put {item}"))),
+        }
+        assert_eq!(checked(&leader.replica).findings, [""; 0]);
+        let changes = ask(&leader, ReadChanges { after: SequenceNumber(0), bytes_max: u64::MAX });
+        (ask(&leader, ReadCopy { after: Bytes::new(), bytes_max: u64::MAX }), changes, leader.replica.state.counts())
+    });
+    assert_eq!(filled, written);
+}
+
+#[test]
+fn a_fill_is_bounded_and_of_its_own_items() {
+    let mut leader = Leader::of(table(false, true));
+    let many = |count| fill_of((0..count).map(|a| format!("a={a}")));
+    let large = |bytes| format!("a=1 s={}", "x".repeat(bytes));
+    let beside = fill_of([large(100_000)]).items[0].1.len() - 100_000;
+    let two = |more| fill_of([large(FILL_BYTES_MAX / 2 - beside), large(FILL_BYTES_MAX / 2 - beside + more)]);
+    for fill in [many(FILL_ITEMS_MAX), two(0), fill_of([large(FILL_BYTES_MAX)])] {
+        assert_eq!(refusal(&mut leader, fill), None);
+    }
+    let no_item = Fill { items: vec![(put("put a=1").key, Bytes::from_static(b"\xff"))] };
+    for fill in [many(FILL_ITEMS_MAX + 1), two(1), no_item] {
+        assert!(is_invalid(&mut leader, fill));
+    }
+    write_all(&mut leader, ["put a=0"]);
+    leader.replica.state.progress.change_bytes += STREAM_BYTES_MAX;
+    assert_eq!(refusal(&mut leader, many(2)), Some(Refusal::StreamFull));
+    leader.replica.state.progress.change_bytes -= STREAM_BYTES_MAX;
+    leader.replica.state.progress.tokens.last = Token::MIN;
+    assert_eq!(refusal(&mut leader, many(2)), Some(Refusal::StaleEpoch { current: 1 }));
+}

@@ -1,0 +1,101 @@
+//! A session by itself: what it sends to whom, what it makes of answers, and when it lets the cursor move.
+
+use super::*;
+use crate::global_indexes::SessionError;
+
+const LEFT: PartitionId = PartitionId(1);
+const RIGHT: PartitionId = PartitionId(2);
+const BEGUN: SequenceNumber = SequenceNumber(1);
+
+fn receivers() -> [Receiver; 2] {
+    [Receiver { partition: LEFT, tokens: range(0, 99) }, Receiver { partition: RIGHT, tokens: range(100, 199) }]
+}
+
+/// At the record 3.
+fn session(backfill: Backfill) -> Session {
+    Session::new(range(5, 6), FeedStatus { index: BY_N, cursor: SequenceNumber(3), backfill })
+}
+
+fn rows_at(tokens: &[u64]) -> Vec<IndexRow> {
+    tokens.iter().map(|token| index_row(0, *token, None)).collect()
+}
+
+/// With changes at these tokens.
+fn feed(after: u64, up_to: u64, tokens: &[u64]) -> Feed {
+    let (after, up_to, changes) = (SequenceNumber(after), SequenceNumber(up_to), rows_at(tokens));
+    Feed { begun: BEGUN, after, up_to, changes, page: None, unfit: 0, oldest: None, more: false }
+}
+
+fn sent(after: u64, up_to: u64, tokens: &[u64]) -> Delivery {
+    let Feed { begun, after, up_to, changes, .. } = feed(after, up_to, tokens);
+    Delivery { index: BY_N, source: range(5, 6), begun, after, up_to, changes, page: Vec::new() }
+}
+
+fn confirm(session: &mut Session, receiver: PartitionId, up_to: u64) -> Result<(), SessionError> {
+    session.confirm(receiver, SequenceNumber(up_to))
+}
+
+fn moved(to: u64, backfill: Backfill) -> Option<MoveFeed> {
+    Some(MoveFeed { index: BY_N, to: SequenceNumber(to), backfill })
+}
+
+#[test]
+fn deliveries_join_on_and_the_cursor_follows_the_last_receiver() {
+    let (mut session, all) = (session(Backfill::Done), receivers());
+    assert_eq!((session.is_ahead(), session.save(&all)), (false, None));
+    let deliveries = session.deliver(feed(3, 5, &[20, 110, 10]), &all);
+    assert_eq!(deliveries, Ok(vec![(LEFT, sent(3, 5, &[20, 10])), (RIGHT, sent(3, 5, &[110]))]));
+    confirm(&mut session, LEFT, 5).unwrap();
+    confirm(&mut session, LEFT, 0).expect("an answer that nobody waits for says nothing");
+    assert_eq!((session.is_waiting(), session.position()), (true, SequenceNumber(3)));
+    confirm(&mut session, RIGHT, 5).unwrap();
+    assert_eq!((session.is_waiting(), session.is_filled_further()), (false, false));
+    assert_eq!(session.save(&all), moved(5, Backfill::Done));
+    assert_eq!(session.read(77), ReadFeed { index: BY_N, after: Some(SequenceNumber(5)), bytes_max: 77 });
+
+    assert_eq!(session.deliver(feed(5, 7, &[10]), &all), Ok(vec![(LEFT, sent(5, 7, &[10]))]));
+    assert_eq!(session.save(&all), None, "a batch is on its way");
+    confirm(&mut session, LEFT, 7).unwrap();
+    assert_eq!(session.save(&all), None, "the other one does not know that there was nothing for it");
+    assert_eq!(session.tell_others(&all), [(RIGHT, sent(5, 7, &[]))]);
+    // A former leader has brought it further.
+    confirm(&mut session, RIGHT, 9).unwrap();
+    assert_eq!(session.save(&all), moved(7, Backfill::Done));
+    session.saved();
+    assert_eq!((session.is_ahead(), session.save(&all)), (false, None));
+
+    let deliveries = session.deliver(feed(7, 8, &[10, 110]), &all);
+    assert_eq!(deliveries, Ok(vec![(LEFT, sent(7, 8, &[10])), (RIGHT, sent(9, 8, &[110]))]));
+    assert_eq!(confirm(&mut session, RIGHT, 8), Err(SessionError::Gap), "it has lost what it had");
+}
+
+#[test]
+fn a_page_counts_only_if_it_was_taken_where_it_was_read() {
+    let (mut session, all) = (session(Backfill::UpTo(Bytes::new())), receivers());
+    let further = Backfill::UpTo("further".into());
+    let paged = Feed { page: Some((rows_at(&[10]), further.clone())), ..feed(3, 4, &[20, 110]) };
+    let of_left = Delivery { page: rows_at(&[10]), ..sent(3, 4, &[20]) };
+    assert_eq!(session.deliver(paged, &all), Ok(vec![(LEFT, of_left), (RIGHT, sent(3, 4, &[110]))]));
+    confirm(&mut session, RIGHT, 5).expect("it was sent nothing of the page");
+    assert!(!session.is_filled_further());
+    assert_eq!(confirm(&mut session.clone(), LEFT, 5), Err(SessionError::Overtaken));
+    assert_eq!(confirm(&mut session.clone(), LEFT, 3), Err(SessionError::Gap));
+    confirm(&mut session, LEFT, 4).unwrap();
+
+    // Neither a feed without a page nor telling the others takes it back.
+    assert_eq!(session.deliver(feed(4, 4, &[]), &all), Ok(Vec::new()));
+    assert_eq!(session.tell_others(&all), []);
+    assert_eq!((session.is_filled_further(), session.save(&all)), (true, moved(4, further)));
+    session.saved();
+    assert_eq!((session.is_filled_further(), session.is_ahead()), (false, false));
+    session.deliver(Feed { page: Some((Vec::new(), Backfill::Done)), ..feed(4, 4, &[]) }, &all).unwrap();
+    assert_eq!(session.save(&all), moved(4, Backfill::Done));
+}
+
+#[test]
+fn a_row_without_a_receiver_ends_the_session() {
+    let no_token = IndexRow { key: "short".into(), ..index_row(0, 0, None) };
+    for feed in [feed(3, 4, &[10, 200]), Feed { changes: vec![no_token], ..feed(3, 4, &[]) }] {
+        assert_eq!(session(Backfill::Done).deliver(feed, &receivers()), Err(SessionError::NoReceiver));
+    }
+}

@@ -1,0 +1,94 @@
+//! Which version a write gets, and which of two stays.
+
+use super::{hand::*, *};
+use crate::{Attempt, Base, Call, CommandId, Now, change_log::changes_after, evaluate, parts::PartChange};
+
+fn version_of_put(leader: &mut Leader, line: &str) -> Timestamp {
+    leader.evaluate(&command(line)).effects.and_then(|effects| effects.change).expect("it is recorded").timestamp
+}
+
+#[test]
+fn a_clock_stamps_writes_unless_it_is_more_than_a_second_ahead() {
+    for (ahead_ms, wall_ms) in [(None, 9_000), (Some(1_000), 9_000), (Some(1_001), 7_999), (Some(8_500), 1_000)] {
+        let mut leader = joined();
+        // As a new leader, which has the floor of 1,000 from its state alone.
+        leader.begin_anew();
+        (leader.now_ms, leader.ahead_ms) = (9_000, ahead_ms);
+        assert_eq!(version_of_put(&mut leader, "put a=1"), Timestamp { wall_ms, counter: 0, node: OWN.0 });
+    }
+}
+
+#[test]
+fn the_floor_rises_to_the_earlier_of_both_clocks_and_never_falls() {
+    let mut leader = joined();
+    leader.now_ms = 9_000;
+    for (watermark_ms, ahead_ms, floor_ms) in [(1, None, 1_000), (2, Some(3_000), 6_000), (3, Some(4_000), 6_000)] {
+        leader.ahead_ms = ahead_ms;
+        advance(&mut leader, ONE, 0, Some(watermark_ms), Backfill::Done);
+        tell(&mut leader, lies_in(1 + watermark_ms, &[ONE, OTHER], &[]));
+        assert_eq!(ask(&leader, next_for(OTHER)).watermark_ms, Some(floor_ms));
+    }
+    for (watermark_ms, ahead_ms) in [(4, 1_500), (5, 5_000)] {
+        leader.ahead_ms = Some(ahead_ms);
+        leader.evaluate(&moved(&leader, ONE, 0, Some(watermark_ms), Backfill::Done).into());
+    }
+    assert_eq!(version_of_put(&mut leader, "put a=1").wall_ms, 7_500, "the highest in flight counts");
+
+    let command = &moved(&leader, ONE, 0, Some(9), Backfill::Done).into();
+    let call = Call { id: CommandId(0), birth: Timestamp::MIN, attempt: Attempt::First, command };
+    let base = Base { state: &leader.replica.state, overlay: &leader.overlay, rows: &leader.replica.store };
+    let behind = evaluate(&call, &base, Now { wall_ms: 9_000, regions_ms: Some(50_000), node: 1 }).unwrap();
+    assert!(behind.effects.unwrap().parts.contains(&PartChange::Regions(RegionsChange::RaiseFloor(9_000))));
+}
+
+#[test]
+fn a_write_over_a_later_version_is_just_above_it_and_of_this_region() {
+    for line in ["put a=1", "delete a=1"] {
+        let mut leader = joined();
+        tell(&mut leader, Merge { items: vec![written(line, 50_000, ONE)] });
+        assert_eq!(version_of_put(&mut leader, "put a=1 n=1"), Timestamp { wall_ms: 50_000, counter: 1, node: OWN.0 });
+    }
+}
+
+#[test]
+fn a_conflict_is_a_write_that_is_lost_to_one_of_this_region() {
+    let mut leader = Leader::of(table(false, false));
+    write_at(&mut leader, 2_000, "put a=1");
+    join(&mut leader);
+    write_at(&mut leader, 3_000, "delete a=2");
+    let by = ChangedBy::Function { hops: 3 };
+    let items = vec![
+        written("put a=3", 5_000, OTHER),
+        written("put a=3 n=1", 4_000, ONE),
+        written("put a=1 n=1", 1_999, ONE),
+        written("put a=1", 2_000, OWN),
+        written("put a=2", 2_999, ONE),
+        ItemVersion { by, ..written("put a=2 n=2", 3_000, ONE) },
+    ];
+    let lost_to = |item, wall_ms| Conflict { item, standing: Timestamp { wall_ms, counter: 0, node: OWN.0 } };
+    let merged = tell(&mut leader, Merge { items: items.clone() });
+    assert_eq!(merged, Merged { busy: Vec::new(), conflicts: vec![lost_to(2, 2_000), lost_to(4, 3_000)] });
+    let records = changes_after(SequenceNumber(1), u64::MAX, &leader.replica.state.for_reads(), &leader.replica.store);
+    let taken: Vec<_> =
+        records.unwrap().into_iter().map(|record| (record.timestamp, record.by, record.new_image)).collect();
+    assert_eq!(taken, [&items[0], &items[5]].map(|item| (item.version, item.by, item.item.clone())));
+    assert_eq!(own_rows(&leader.replica, TOMBSTONES), [""; 0], "the item is there again");
+}
+
+#[test]
+fn a_merge_keeps_indexes_and_collections_and_is_bounded() {
+    let mut leader = Leader::of(table(true, false));
+    join(&mut leader);
+    let lines = ["put a=1 r=1 n=1", "put a=1 r=2 s=p", "put a=1 r=1 n=2", "delete a=1 r=2", "put a=1 r=3"];
+    tell(&mut leader, Merge { items: (2_000..).zip(lines).map(|(ms, line)| written(line, ms, ONE)).collect() });
+    let found = checked(&leader.replica);
+    assert_eq!((found.items, found.index_entries, found.findings), (2, 1, Vec::new()));
+
+    let many = |count| Merge { items: vec![written("put a=1 r=1", 1, ONE); count] };
+    assert_eq!(refusal(&mut leader, many(MERGE_ITEMS_MAX)), None);
+    assert!(is_invalid(&mut leader, many(MERGE_ITEMS_MAX + 1)));
+    leader.evaluate(&lies_in(2, &[], &[]).into());
+    assert!(matches!(refusal(&mut leader, many(1)), Some(Refusal::Unavailable(_))), "its leaving is in flight");
+    leader.replica.state.progress.tokens.last = Token::MIN;
+    assert_eq!(refusal(&mut leader, many(1)), Some(Refusal::StaleEpoch { current: 1 }));
+}

@@ -1,0 +1,131 @@
+//! Edges of reads, of shards and of the quota.
+
+use super::*;
+use crate::{FamilyKind, archive::KeepChains, asking::*, keys::change_key, testing::PARTITION};
+use stator_catalog::archive::ChainId;
+use stator_changelog::Closed;
+
+fn of_view(view: StreamView) -> Leader {
+    Leader::of(streamed(1, &[(STREAM.0, view, true)]))
+}
+
+/// How many records a read of the first shard brings, and where the next one goes on.
+fn stretch(leader: &Leader, from: u64, records_max: u64) -> (usize, u64) {
+    let read = read(leader, STREAM, shards(leader, STREAM)[0].id, from, records_max).unwrap();
+    (read.records.len(), read.next.expect("the shard is open").0)
+}
+
+#[test]
+fn a_read_brings_at_least_one_record_and_at_most_a_thousand() {
+    let mut leader = of_view(StreamView::KeysOnly);
+    write_all(&mut leader, (0..=RECORDS_MAX).map(|a| format!("put a={a}")));
+    for (from, records_max, expected) in [
+        (1, 0, (1, 2)),
+        (2, 3, (3, 5)),
+        (1, u64::MAX, (1_000, 1_001)),
+        (1_001, 5, (1, 1_002)),
+        (1_002, 5, (0, 1_002)),
+        (2_000, 5, (0, 2_000)),
+    ] {
+        assert_eq!(stretch(&leader, from, records_max), expected, "{records_max} from {from}");
+    }
+}
+
+#[test]
+fn a_read_shows_a_megabyte_at_most_and_goes_through_eight() {
+    for (more, expected) in [(0, (4, 5)), (1, (3, 4))] {
+        let mut leader = of_view(StreamView::NewImage);
+        // The key counts twice, with three bytes.
+        let text = |a| "x".repeat(RECORDS_BYTES_MAX as usize / 4 - 7 + if a == 4 { more } else { 0 });
+        write_all(&mut leader, (1..=5).map(|a| format!("put a={a} s={}", text(a))));
+        assert_eq!(stretch(&leader, 1, 9), expected);
+    }
+    let mut leader = of_view(StreamView::KeysOnly);
+    write_all(&mut leader, (0..35).map(|a| format!("put a={a} s={}", "x".repeat(256 * 1024))));
+    assert_eq!(stretch(&leader, 1, 99), (32, 33));
+}
+
+#[test]
+fn a_record_that_is_missing_is_not_passed_over() {
+    for (missing, from) in [(1, 1), (2, 1), (3, 3)] {
+        let mut leader = of_view(StreamView::KeysOnly);
+        write_all(&mut leader, ["put a=1", "put a=2", "put a=3"]);
+        let (shard, from) = (shards(&leader, STREAM)[0].id, SequenceNumber(from));
+        let records = leader.replica.store.rows.entry(FamilyKind::Changes).or_default();
+        records.remove(&change_key(PARTITION, SequenceNumber(missing))[..]);
+        let read = Command::from(ReadShard { stream: STREAM, shard, from, records_max: 9, wait_ms: 0 });
+        assert!(read.read(&leader.replica.state.for_reads(), &leader.replica.store).is_err(), "{missing}");
+    }
+}
+
+#[test]
+fn shards_roll_at_their_time_are_listed_in_pages_and_keep_their_places() {
+    let mut leader = of_view(StreamView::KeysOnly);
+    let roll = |leader: &mut Leader, roll_before_ms| tell(leader, KeepStreams { roll_before_ms, drop_before_ms: 0 });
+    write(&mut leader, "put a=1");
+    roll(&mut leader, 1_001);
+    write_at(&mut leader, 2_000, "put a=2");
+    write_at(&mut leader, 3_000, "put a=3");
+    assert!(changes_nothing(&mut leader, KeepStreams { roll_before_ms: 1_001, drop_before_ms: 1_000 }));
+    roll(&mut leader, 1_002);
+    tell(&mut leader, streamed(2, &[(STREAM.0, StreamView::KeysOnly, true)]));
+
+    let ids = [1_000, 1_001, 3_000].map(|created_ms| ShardId { created_ms, tail: PARTITION.0 as u32 });
+    let shard = |at: usize, starting, closed: Option<(u64, u64)>| Shard {
+        id: ids[at],
+        parent: ids[..at].last().copied(),
+        starting: SequenceNumber(starting),
+        closed: closed.map(|(ending, at_ms)| Closed { ending: SequenceNumber(ending), at_ms }),
+    };
+    let all = [shard(0, 1, Some((1, 1_000))), shard(1, 2, Some((3, 3_000))), shard(2, 4, None)];
+    for (after, shards_max, expected) in
+        [(None, 9, 0..3), (None, 2, 0..2), (Some(ids[0]), 1, 1..2), (Some(ids[2]), 9, 3..3)]
+    {
+        assert_eq!(ask(&leader, ShowShards { stream: STREAM, after, shards_max }), all[expected]);
+    }
+    for (created_ms, places) in [(0, [1, 2, 4]), (2_001, [2, 3, 4]), (3_001, [2, 4, 4])] {
+        assert_eq!(ids.map(|id| find(&leader, id, RecordPlace::Since { created_ms }).unwrap()), places);
+    }
+    assert_eq!(find(&leader, ids[1], RecordPlace::After(SequenceNumber(1))), Err(Refusal::Trimmed));
+
+    write_at(&mut leader, 4_000, "put a=4");
+    tell(&mut leader, KeepStreams { roll_before_ms: 3_000, drop_before_ms: 1_001 });
+    assert_eq!(shards(&leader, STREAM), all[1..], "one is dropped, and none rolls before its time");
+}
+
+#[test]
+fn each_stream_has_its_own_view_and_its_own_end() {
+    let (old, new) = ((STREAM.0, StreamView::NewImage, false), (600, StreamView::OldImage, true));
+    let mut leader = of_view(old.1);
+    write_at(&mut leader, 2_000, "put a=1 n=1");
+    describe(&mut leader, streamed(2, &[old, new]));
+    leader.now_ms = 3_000;
+    leader.evaluate(&command("delete a=1"));
+    leader.now_ms = 4_000;
+    tell(&mut leader, Close);
+    let of = |label| {
+        let [shard] = shards(&leader, StreamLabel(label)).try_into().expect("one shard");
+        let [record] = read_all(&leader, StreamLabel(label), &shard, 9).0.try_into().expect("one record");
+        (shown(&record), record.created_ms, shard.closed.map(|closed| closed.at_ms))
+    };
+    assert_eq!(of(old.0), ("insert a=1: - => a=1 n=1".to_owned(), 2_000, Some(2_001)));
+    assert_eq!(of(new.0), ("remove a=1: a=1 n=1 => -".to_owned(), 4_000, Some(4_000)));
+    tell(&mut leader, KeepStreams { roll_before_ms: 0, drop_before_ms: 4_001 });
+    assert!(!leader.replica.state.has_streams());
+}
+
+#[test]
+fn the_quota_is_for_streams_alone_and_to_the_byte() {
+    let chains = KeepChains { last: ChainId(1), chains: [ChainId(1)].into() };
+    for (has_stream, bytes, expected) in [
+        (true, STREAM_BYTES_MAX - 1, None),
+        (true, STREAM_BYTES_MAX, Some(Refusal::StreamFull)),
+        (false, STREAM_BYTES_MAX, None),
+    ] {
+        let mut leader = Leader::of(table(false, has_stream));
+        tell(&mut leader, chains.clone());
+        write(&mut leader, "put a=1");
+        leader.replica.state.progress.change_bytes = bytes;
+        assert_eq!(refusal(&mut leader, command("put a=2")), expected);
+    }
+}
