@@ -145,6 +145,9 @@ impl Write for DropTombstones {
     }
 
     fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
+        if reading.is_closed() {
+            return Ok(turn.refused(Refusal::NoSuchTable));
+        }
         if self.row_keys.len() > DROPPED_MAX {
             return Ok(turn.refused(Refusal::Invalid("a command drops fewer tombstones".to_owned())));
         }

@@ -130,3 +130,12 @@ fn only_a_tombstone_that_is_still_old_is_dropped_and_the_others_go_with_the_tabl
     tell(&mut leader, Close);
     assert_eq!(rows(&mut leader.replica).len(), 0);
 }
+
+#[test]
+fn no_tombstone_is_dropped_behind_the_end_of_its_table() {
+    let mut leader = with_tombstone();
+    settle(&mut leader, 3_000);
+    let drop = DropTombstones { row_keys: old(&leader) };
+    leader.evaluate(&Close.into());
+    assert_eq!(leader.write(&drop.into()), Err(Refusal::NoSuchTable));
+}
