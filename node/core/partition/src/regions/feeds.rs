@@ -122,7 +122,9 @@ impl Write for Replicate {
         if reading.is_closed() {
             return Ok(turn.refused(Refusal::NoSuchTable));
         }
-        let known = reading.state().parts.regions.0.as_ref().map(|regions| regions.version);
+        let in_flight = reading.in_flight().regions.version.inspect(|(_, entry)| reading.saw(*entry));
+        let applied = reading.state().parts.regions.0.as_ref().map(|regions| regions.version);
+        let known = in_flight.map(|(version, _)| version).or(applied);
         let is_newer = known.is_none_or(|known| known < self.version);
         Ok(turn.done(Ok(is_newer.then(|| PartChange::Regions(RegionsChange::Replicate(self.clone()))))))
     }
@@ -261,6 +263,8 @@ impl SentTo {
 pub struct RegionsInFlight {
     /// Whether the table lies in other regions.
     region: Option<(Option<RegionId>, EntryNumber)>,
+    /// Of the [`Replicate`] that says so.
+    version: Option<(u64, EntryNumber)>,
     pub(super) floor_ms: u64,
 }
 
@@ -272,7 +276,8 @@ impl RegionsInFlight {
 
 impl parts::InFlight<RegionsChange> for RegionsInFlight {
     fn add(&mut self, entry: EntryNumber, change: &RegionsChange) {
-        if let RegionsChange::Replicate(Replicate { region, to, .. }) = change {
+        if let RegionsChange::Replicate(Replicate { version, region, to, .. }) = change {
+            self.version = Some((*version, entry));
             self.region = Some(((!to.is_empty()).then_some(*region), entry));
         }
         if let RegionsChange::RaiseFloor(floor_ms) = change {
@@ -282,6 +287,7 @@ impl parts::InFlight<RegionsChange> for RegionsInFlight {
 
     fn release(&mut self, applied: EntryNumber) {
         self.region.take_if(|(_, entry)| *entry <= applied);
+        self.version.take_if(|(_, entry)| *entry <= applied);
     }
 }
 

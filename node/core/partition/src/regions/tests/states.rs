@@ -94,3 +94,15 @@ fn late_news_of_a_former_copy_skips_nothing_of_the_next() {
     world.send_all(0, 2);
     assert_eq!(world.items(2), world.items(0), "what the lost region wrote has come, too");
 }
+
+#[test]
+fn a_late_list_of_regions_does_not_undo_a_newer_one_that_is_in_flight() {
+    let mut leader = hand::joined();
+    leader.evaluate(&replicate(0, 3));
+    let newer = leader.propose().expect("the regions wait");
+    let late = leader.evaluate(&hand::lies_in(2, &[], &[]).into());
+    assert_eq!((late.effects, late.based_on), (None, Some(newer.number)));
+    leader.commit(&newer);
+    assert_eq!(leader.evaluate(&replicate(0, 3)).based_on, None);
+    assert!(!changes_nothing(&mut leader, hand::lies_in(4, &[], &[])));
+}
