@@ -9,7 +9,7 @@ use crate::{
 };
 use bytes::Bytes;
 use stator_catalog::{TableDescription, TokenRange};
-use stator_item::{IndexNumber, KeyType, PartitionId, Token};
+use stator_item::{IndexNumber, KeyType, PartitionId, Token, Value, key, row};
 use std::collections::BTreeMap;
 
 pub(crate) fn ask<A: Ask>(leader: &Leader, asked: A) -> A::Answer {
@@ -101,7 +101,7 @@ pub(crate) fn rows(replica: &mut Replica) -> &mut BTreeMap<Vec<u8>, Bytes> {
 /// The keys of the partition's own rows under an index number, in their order.
 pub(crate) fn own_rows(replica: &Replica, index: IndexNumber) -> Vec<Bytes> {
     let tokens = replica.state.tokens();
-    let (start, end) = stator_item::key::token_bounds(replica.state.table(), index, tokens.first, tokens.last);
+    let (start, end) = key::token_bounds(replica.state.table(), index, tokens.first, tokens.last);
     let row_keys = replica.store.family(FamilyKind::Items).map(|(row_key, _)| row_key);
     row_keys.filter(|row_key| **row_key >= start && Some(*row_key) < end.as_ref()).cloned().map(Bytes::from).collect()
 }
@@ -117,9 +117,17 @@ pub(crate) fn put(line: &str) -> Put {
     }
 }
 
+/// The item has a text of so many bytes under `z`, too.
+pub(crate) fn padded(line: &str, bytes: usize) -> Put {
+    let put = put(line);
+    let mut item = row::decode_item(&put.item).expect("it is an item");
+    item.insert("z".to_owned(), Value::String("x".repeat(bytes)));
+    Put { item: row::item_encoding(&item).into(), ..put }
+}
+
 /// Of the item with that key, as `a=1`.
-pub(crate) fn row_key_of(key: &str) -> Bytes {
-    item_row_key(&table(false, false), &put(&format!("put {key}")).key).into()
+pub(crate) fn row_key_of(text: &str) -> Bytes {
+    item_row_key(&table(false, false), &put(&format!("put {text}")).key).into()
 }
 
 /// The table with texts as keys, for [`long_key`].

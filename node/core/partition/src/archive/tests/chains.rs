@@ -145,10 +145,12 @@ fn a_beginning_and_a_seal_count_while_they_are_in_flight() {
     let mut leader = Leader::of(table(false, false));
     leader.evaluate(&keep(0, &[]));
     assert!(!is_recorded(&mut leader, "put a=1"));
-    let entries = [Cut { at_ms: 1 }.into(), keep(1, &[1]), Seal.into(), keep(1, &[])].map(|command| {
-        leader.evaluate(&command);
-        leader.propose().unwrap()
-    });
+    let entries = [Cut { at_ms: 1 }.into(), keep(1, &[1]), Seal.into(), keep(1, &[]), keep(2, &[2]), keep(2, &[])].map(
+        |command| {
+            leader.evaluate(&command);
+            leader.propose().unwrap()
+        },
+    );
     leader.commit(&entries[0]);
     assert!(is_recorded(&mut leader, "put a=2"));
     leader.commit(&entries[1]);
@@ -158,7 +160,10 @@ fn a_beginning_and_a_seal_count_while_they_are_in_flight() {
     let late = leader.evaluate(&fill);
     assert_eq!((late.effects, late.based_on), (None, None));
     leader.commit(&entries[3]);
-    assert!(!is_recorded(&mut leader, "put a=3"));
+    assert!(is_recorded(&mut leader, "put a=3"), "the second chain is still in flight");
+    leader.commit(&entries[4]);
+    leader.commit(&entries[5]);
+    assert!(!is_recorded(&mut leader, "put a=4"));
 }
 
 #[test]

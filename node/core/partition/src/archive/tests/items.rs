@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{
+    items::{COLLECTION_BYTES_MAX, collection_row_key, encode_collection_size},
     regions::{ItemVersion, Merge, Replicate},
     streams::STREAM_BYTES_MAX,
     testing::show_item,
@@ -133,4 +134,13 @@ fn a_fill_is_bounded_and_of_its_own_items() {
     leader.replica.state.progress.change_bytes -= STREAM_BYTES_MAX;
     leader.replica.state.progress.tokens.last = Token::MIN;
     assert_eq!(refusal(&mut leader, many(2)), Some(Refusal::StaleEpoch { current: 1 }));
+}
+
+#[test]
+fn a_collection_is_filled_in_though_it_has_outgrown_its_limit() {
+    let mut leader = Leader::of(table(true, false));
+    let collection = collection_row_key(&table(true, false), &put("put a=1 r=1").key);
+    rows(&mut leader.replica).insert(collection, encode_collection_size(COLLECTION_BYTES_MAX).to_vec().into());
+    assert_eq!(refusal(&mut leader, put("put a=1 r=1")), Some(Refusal::CollectionFull));
+    assert_eq!(refusal(&mut leader, fill_of(["a=1 r=1"])), None);
 }

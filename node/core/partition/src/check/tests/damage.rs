@@ -155,4 +155,7 @@ fn the_change_log_is_held_against_both_its_ends() {
         records.extend(stored.map(|stored| (row_key, stored)));
         assert_says(&replica, expected);
     }
+    let no_number = [&change_key(PARTITION, SequenceNumber(4))[..], &[1]].concat();
+    leader.replica.store.rows.entry(FamilyKind::Changes).or_default().insert(no_number, "?".into());
+    assert_says(&leader.replica, &["number 5 is due", "has 4 records"]);
 }

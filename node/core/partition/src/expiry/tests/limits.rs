@@ -11,8 +11,8 @@ fn order(leader: &Leader) -> Vec<Bytes> {
     own_rows(&leader.replica, EXPIRIES)
 }
 
-fn expired(count: usize, rest: &str) -> impl Iterator<Item = String> {
-    (0..count).map(move |a| format!("put a={a} n={NOW_S} {rest}"))
+fn expired(count: usize) -> impl Iterator<Item = String> {
+    (0..count).map(move |a| format!("put a={a} n={NOW_S}"))
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn of_a_slice_only_what_is_due_is_found_and_counted_only_so_far() {
 
 #[test]
 fn items_of_neighbours_and_of_other_tables_are_left_alone() {
-    let mut leader = among_neighbours(&described(1, Some("n"), false), |leader| write_all(leader, expired(30, "")));
+    let mut leader = among_neighbours(&described(1, Some("n"), false), |leader| write_all(leader, expired(30)));
     let own = order(&leader);
     assert_eq!(look(&leader, NOW, 999).row_keys, own);
     let of_other_table = |row_key: &[u8]| [&[9; 8], &row_key[8..]].concat();
@@ -74,10 +74,10 @@ fn items_of_neighbours_and_of_other_tables_are_left_alone() {
 #[test]
 fn a_command_deletes_as_much_as_fits_it_and_the_change_log() {
     let mut leader = leader(false);
-    write_all(&mut leader, expired(EXPIRE_ITEMS_MAX, ""));
+    write_all(&mut leader, expired(EXPIRE_ITEMS_MAX));
     let due = order(&leader);
     assert_eq!(expire(&mut leader, due, NOW), EXPIRE_ITEMS_MAX as u64);
-    write_all(&mut leader, expired(6, &format!("s={}", "x".repeat(300_000))));
+    tell_all(&mut leader, expired(6).map(|line| padded(&line, 300_000)));
     let due = order(&leader);
     assert_eq!(expire(&mut leader, due.clone(), NOW), 4, "their records fill a megabyte");
     leader.replica.state.progress.change_bytes += STREAM_BYTES_MAX;
@@ -87,7 +87,7 @@ fn a_command_deletes_as_much_as_fits_it_and_the_change_log() {
 #[test]
 fn nothing_expires_once_the_end_of_time_to_live_is_in_flight() {
     let mut leader = leader(false);
-    write_all(&mut leader, expired(1, ""));
+    write_all(&mut leader, expired(1));
     let (due, row_keys) = (order(&leader), vec![row_key_of("a=0")]);
     leader.evaluate(&described(2, None, false).into());
     let page = IndexExpiries(Unindexed { attribute: "n".to_owned(), row_keys, backfill: Backfill::Done });
@@ -100,11 +100,11 @@ fn nothing_expires_once_the_end_of_time_to_live_is_in_flight() {
 
 #[test]
 fn a_backfill_comes_to_each_item_once_whatever_ends_its_pages() {
-    let text = "x".repeat(PAGE_BYTES_MAX / 4);
-    let long_keys = (0..450).map(|a| format!("put {} n=1", long_key(a))).collect::<Vec<_>>();
-    let large_items = (0..30).map(|a| format!("put a=k{a} {}=1 s={text}", ["n", "m"][a % 2])).collect();
-    for lines in [long_keys, large_items] {
-        let mut leader = among_neighbours(&long_keyed(described(1, None, false)), |leader| write_all(leader, &lines));
+    let long_keys: Vec<_> = (0..450).map(|a| put(&format!("put {} n=1", long_key(a)))).collect();
+    let large_items = (0..30).map(|a| padded(&format!("put a=k{a} {}=1", ["n", "m"][a % 2]), PAGE_BYTES_MAX / 4));
+    for puts in [long_keys, large_items.collect()] {
+        let mut leader =
+            among_neighbours(&long_keyed(described(1, None, false)), |leader| tell_all(leader, puts.clone()));
         tell(&mut leader, long_keyed(described(2, Some("n"), false)));
         let mut pages = Vec::new();
         while leader.replica.state.is_filling_expiries() {
@@ -123,7 +123,7 @@ fn a_backfill_comes_to_each_item_once_whatever_ends_its_pages() {
 #[test]
 fn a_page_takes_items_as_they_are_now_and_a_late_one_takes_nothing_back() {
     let mut leader = Leader::of(described(1, None, false));
-    write_all(&mut leader, expired(4, ""));
+    write_all(&mut leader, expired(4));
     describe(&mut leader, Some("n"), false);
     let page =
         Unindexed { row_keys: ["a=0", "a=1", "a=2", "a=3"].map(row_key_of).into(), ..*ask(&leader, ReadUnindexed) };
@@ -157,4 +157,10 @@ fn a_new_table_has_no_backfill_and_one_that_is_gone_no_expiries() {
     assert_eq!(left_to_do, [Backfill::Done, backfill]);
     tell(&mut leader, Close);
     assert_eq!(says(&leader), (false, false));
+}
+
+#[test]
+fn the_last_token_of_a_partition_may_begin_a_slice() {
+    let (first, last) = (Token(7), slice(Token(u64::MAX / 40), Token::MIN));
+    assert_eq!(slices(TokenRange { first, last }).collect::<Vec<_>>(), [first, last]);
 }

@@ -113,10 +113,19 @@ fn an_item_is_compared_from_when_its_last_record_has_arrived() {
     assert_eq!(figures(&source, &receiver), [2, 2, 0, 0]);
 
     // Beside a partition of the index that has nothing of the source yet.
-    let behind = Leader::with(Replica::of(PartitionId(8), BY_SI, range(0, 0)), ranged(1, &[BY_SI]));
+    let mut other = Leader::with(Replica::of(PartitionId(8), BY_SI, range(0, 0)), ranged(1, &[BY_SI]));
     rows(&mut receiver.replica).extend(before);
-    let found = compare_index(BY_SI, &[stored(&source)], &[stored(&behind), stored(&receiver)]).unwrap().checked;
-    assert_eq!((found.items, found.index_entries, found.findings_count), (2, 3, 1), "the former entry is of no item");
+    let beside = |source: &Leader, other: &Leader| {
+        let found = compare_index(BY_SI, &[stored(source)], &[stored(other), stored(&receiver)]).unwrap().checked;
+        [found.items, found.index_entries, found.findings_count]
+    };
+    assert_eq!(beside(&source, &other), [2, 3, 1], "the former entry is of no item");
+    write_all(&mut source, ["put a=1 r=2 s=p i=1 x=3"]);
+    assert_eq!(beside(&source, &other), [1, 1, 0]);
+    // And beside one that has more.
+    let (begun, up_to, changes, page) = (SequenceNumber(0), SequenceNumber(4), Vec::new(), Vec::new());
+    tell(&mut other, Delivery { index: BY_SI, source: TokenRange::ALL, begun, after: begun, up_to, changes, page });
+    assert_eq!(beside(&source, &other), [1, 1, 0]);
 }
 
 #[test]
@@ -129,6 +138,7 @@ fn replicas_that_cannot_be_compared_are_left_out_and_closed_ones_say_nothing() {
         tell(&mut source, MoveFeed { index: BY_SI, to: SequenceNumber(to), backfill: Backfill::Done });
         assert_eq!(figures(&source, &old_receiver), expected);
     }
+    assert_eq!(figures(&source, &index_of(&ranged(1, &[BY_SI]), BY_SI)), [0, 0, 0, 1], "it has nothing yet");
     tell(&mut receiver, Close);
     assert_eq!(figures(&source, &receiver), [0; 4]);
     tell(&mut source, Close);
@@ -172,7 +182,7 @@ fn partitions_of_one_node_are_compared_each_by_its_own_rows_and_as_far_as_they_a
 
 #[test]
 fn a_partition_of_an_index_is_held_against_its_keys_and_counters() {
-    let (_, mut receiver) = pair();
+    let (source, mut receiver) = pair();
     let sound = receiver.replica.clone();
     let first_finding = |replica: &Replica| checked(replica).findings.into_iter().next().unwrap_or_default();
     assert_eq!(first_finding(&sound), "");
@@ -189,6 +199,8 @@ fn a_partition_of_an_index_is_held_against_its_keys_and_counters() {
         entry.extend(item(&format!("{name}=9")));
         *stored = row::encode_row(&header, &entry).into();
         assert!(first_finding(&replica).contains(&format!("its attribute {name} ")), "{name}");
+        receiver.replica = replica;
+        assert_eq!(figures(&source, &receiver), [2, 2, 1, 0], "{name}");
     }
     tell(&mut receiver, Close);
     receiver.replica.store = sound.store;

@@ -72,7 +72,11 @@ fn each_source_stands_where_its_newest_delivery_has_left_it_applied_or_not() {
         receiver.evaluate(&delivery(source, after, up_to).into());
         receiver.propose().expect("it joins on")
     });
-    for applied in 0..=entries.len() {
+    for (before, applied) in [(0, 0), (0, 1), (1, 3), (3, 4)] {
+        for entry in &entries[before..applied] {
+            receiver.replica.apply(entry, entry.term);
+        }
+        receiver.overlay.release(receiver.replica.state.last_entry());
         // Where a source stands, and by which of the entries.
         for (source, stands, by) in [
             (range(0, 9), 2, None),
@@ -86,9 +90,6 @@ fn each_source_stands_where_its_newest_delivery_has_left_it_applied_or_not() {
             let up_to = <Delivery as crate::Ask>::answered(evaluated.reply).unwrap().up_to;
             let waits_for = by.filter(|by| *by >= applied).map(|by: usize| entries[by].number);
             assert_eq!((up_to, evaluated.based_on), (SequenceNumber(stands), waits_for), "{source:?} at {applied}");
-        }
-        if let Some(entry) = entries.get(applied) {
-            receiver.commit(entry);
         }
     }
     assert!(halves(&receiver, Token(50)).iter().all(|half| half.received == receiver.replica.state.parts.received));

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    items::PageRange,
+    items::{PageRange, Put},
     testing,
     vectors::{Nearest, SEARCH_BYTES_MAX, Search, SearchRange, SearchResult},
 };
@@ -120,11 +120,11 @@ fn only_an_index_of_vectors_is_searched_and_no_such_index_is_paged() {
 }
 
 /// The only partition of `NEAR_ALL`, with the entries of these items.
-fn searched_alone(distance: DistanceFunction, lines: impl IntoIterator<Item = String>) -> Leader {
+fn searched_alone(distance: DistanceFunction, puts: impl IntoIterator<Item = Put>) -> Leader {
     let mut table = described(1, &[NEAR_ALL]);
     table.global_indexes[0].vector.as_mut().expect("it is of vectors").distance = distance;
     let (mut source, mut receiver) = (Leader::of(table.clone()), index_of(&table, NEAR_ALL));
-    write_all(&mut source, lines);
+    tell_all(&mut source, puts);
     bring(&source, &mut receiver);
     receiver
 }
@@ -154,7 +154,7 @@ fn as_many_are_found_as_are_asked_for_of_those_that_pass_the_filter() {
 
 #[test]
 fn a_stretch_ends_at_its_bytes_its_tokens_and_its_distance() {
-    let mut index = searched_alone(DistanceFunction::DotProduct, (1..=4).map(|a| format!("put a={a} v=[{a},7]")));
+    let mut index = searched_alone(DistanceFunction::DotProduct, (1..=4).map(|a| put(&format!("put a={a} v=[{a},7]"))));
     let row_keys = own_rows(&index.replica, IndexNumber::ITEMS);
     let row_bytes = rows(&mut index.replica)[&row_keys[0][..]].len() as u64;
     let token = |at: usize| stator_item::key::row_key_token(&row_keys[at]).unwrap().1.0;
@@ -189,8 +189,8 @@ fn a_stretch_ends_at_its_bytes_its_tokens_and_its_distance() {
 
 #[test]
 fn a_reply_ends_with_the_item_that_makes_it_too_large() {
-    let text = "x".repeat(SEARCH_BYTES_MAX / 42);
-    let index = searched_alone(DistanceFunction::Euclidean, (0..44).map(|a| format!("put a={a} y={text} v=[{a},0]")));
+    let puts = (0..44).map(|a| padded(&format!("put a={a} v=[{a},0]"), SEARCH_BYTES_MAX / 42));
+    let index = searched_alone(DistanceFunction::Euclidean, puts);
     let all = Search { nearest_max: 99, ..search(SearchRange::Tokens(TokenRange::ALL)) };
     assert_eq!(ask(&index, all.clone()).nearest.last().map(|last| last.distance), Some(41.0));
     let projection = Some(Projection::of(vec![Path::attribute("a".to_owned())]));

@@ -49,7 +49,7 @@ fn a_feed_has_the_records_behind_its_place_and_a_page_only_at_their_end() {
         let page = feed.page.map(|(rows, backfill)| (rows.iter().map(shown).collect(), backfill));
         assert_eq!(page, (up_to == 4).then(|| (vec!["4: a=1 n=1 at 2000".to_owned()], Backfill::Done)));
     }
-    tell(&mut source, moved(BY_N, 3, &Backfill::Done));
+    tell_all(&mut source, [2, 3].map(|to| moved(BY_N, to, &Backfill::Done)));
     let feed = ask(&source, read(BY_N, None, 1));
     assert_eq!((feed.begun.0, feed.after.0, feed.more, feed.page), (1, 3, false, None));
     assert!(is_invalid(&mut source, read(BY_N, Some(2), 1)), "that is the place of an earlier leader");
@@ -59,9 +59,8 @@ fn a_feed_has_the_records_behind_its_place_and_a_page_only_at_their_end() {
 
 #[test]
 fn a_backfill_comes_to_each_item_of_its_partition_once() {
-    let text = "x".repeat(100_000);
-    let lines: Vec<String> = (0..30).map(|a| format!("put a={a} n=1 y={text}")).collect();
-    let mut source = among_neighbours(&described(1, &[]), |source| write_all(source, &lines));
+    let puts = (0..30).map(|a| padded(&format!("put a={a} n=1"), 100_000));
+    let mut source = among_neighbours(&described(1, &[]), |source| tell_all(source, puts.clone()));
     let table = described(2, &[BY_N]);
     tell(&mut source, table.clone());
     let own = own_rows(&source.replica, IndexNumber::ITEMS);

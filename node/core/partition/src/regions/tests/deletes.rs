@@ -139,3 +139,14 @@ fn no_tombstone_is_dropped_behind_the_end_of_its_table() {
     leader.evaluate(&Close.into());
     assert_eq!(leader.write(&drop.into()), Err(Refusal::NoSuchTable));
 }
+
+#[test]
+fn a_read_says_where_to_go_on_among_many_tombstones_that_are_needed() {
+    let mut leader = with_tombstone();
+    settle(&mut leader, 1_500);
+    let (row_key, stored) = rows(&mut leader.replica).pop_first().expect("there is a tombstone");
+    let numbered = |number: u16| [&row_key[..], &number.to_be_bytes()].concat();
+    rows(&mut leader.replica).extend((1..20_100).map(|number| (numbered(number), stored.clone())));
+    let expected = OldTombstones { row_keys: Vec::new(), next: Some(numbered(20_000).into()) };
+    assert_eq!(ask(&leader, ReadOldTombstones { after: Bytes::new() }), expected);
+}

@@ -71,12 +71,12 @@ fn an_item_is_sent_as_its_last_write_has_left_it_and_functions_stay_its_writers(
 
 #[test]
 fn a_copy_has_each_item_and_tombstone_of_its_partition_once() {
-    let lines: Vec<String> =
-        (0..900).map(|a| format!("{} {}", if a < 300 { "put" } else { "delete" }, long_key(a))).collect();
+    let writes: Vec<Command> =
+        (0..900).map(|a| command(&format!("{} {}", if a < 300 { "put" } else { "delete" }, long_key(a)))).collect();
     let table = long_keyed(table(false, false));
     let mut leader = among_neighbours(&table, |leader| {
         tell(leader, lies_in(1, &[OTHER], &[]));
-        write_all(leader, &lines);
+        tell_all(leader, writes.clone());
     });
     tell(&mut leader, lies_in(2, &[ONE, OTHER], &[]));
     let (copy, mut copied) = (sent(&leader, ONE).copy, vec![nothing_copied()]);
@@ -164,6 +164,9 @@ fn a_copy_in_place_of_the_log_has_what_the_region_may_lack() {
         write_all(&mut leader, ["put a=5"]);
         assert!(changes_nothing(&mut leader, ReleaseLog { region: ONE }), "what is kept for the other does not count");
         assert!(is_invalid(&mut leader, ReleaseLog { region: OWN }));
+        tell(&mut leader, lies_in(2, &[ONE], &[OTHER]));
+        let feed = ask(&leader, next_for(ONE));
+        assert!(four_items().iter().all(|item| feed.items.contains(item)), "a lost region's writes may be anywhere");
     }
 }
 
@@ -190,4 +193,12 @@ fn those_that_stay_get_a_new_copy_only_if_a_region_is_lost() {
         assert!([1, 2].into_iter().all(|version| changes_nothing(&mut leader, lies_in(version, &[], &[]))));
     }
     assert_ends_with_table(lies_in(1, &[ONE], &[]));
+}
+
+#[test]
+fn what_was_there_before_the_regions_is_copied_as_this_ones() {
+    let mut leader = Leader::of(table(false, false));
+    write_at(&mut leader, 2_000, "put a=1");
+    tell(&mut leader, lies_in(1, &[ONE], &[]));
+    assert_eq!(ask(&leader, next_for(ONE)).items, [written("put a=1", 2_000, OWN)]);
 }

@@ -1,7 +1,9 @@
 //! Which version a write gets, and which of two stays.
 
 use super::{hand::*, *};
-use crate::{Attempt, Base, Call, CommandId, Now, change_log::changes_after, evaluate, parts::PartChange};
+use crate::{
+    Attempt, Base, Call, CommandId, Now, archive::Fill, change_log::changes_after, evaluate, parts::PartChange,
+};
 
 fn version_of_put(leader: &mut Leader, line: &str) -> Timestamp {
     leader.evaluate(&command(line)).effects.and_then(|effects| effects.change).expect("it is recorded").timestamp
@@ -43,11 +45,30 @@ fn the_floor_rises_to_the_earlier_of_both_clocks_and_never_falls() {
 
 #[test]
 fn a_write_over_a_later_version_is_just_above_it_and_of_this_region() {
+    let new = put("put a=1 n=1");
+    let fill = Fill { items: vec![(new.key.clone(), new.item.clone())] };
     for line in ["put a=1", "delete a=1"] {
-        let mut leader = joined();
-        tell(&mut leader, Merge { items: vec![written(line, 50_000, ONE)] });
-        assert_eq!(version_of_put(&mut leader, "put a=1 n=1"), Timestamp { wall_ms: 50_000, counter: 1, node: OWN.0 });
+        for write in [Command::from(new.clone()), fill.clone().into()] {
+            let mut leader = joined();
+            tell_all(&mut leader, [Merge { items: vec![written(line, 50_000, ONE)] }.into(), write]);
+            assert_eq!(
+                ask(&leader, next_for(ONE)).items[0].version,
+                Timestamp { wall_ms: 50_000, counter: 1, node: OWN.0 }
+            );
+        }
     }
+}
+
+#[test]
+fn an_expiry_is_just_above_the_version_that_has_expired() {
+    let time_to_live = TimeToLive { attribute: "t".to_owned(), status: TimeToLiveStatus::Enabled, changed_ms: 0 };
+    let mut leader = Leader::of(TableDescription { time_to_live: Some(time_to_live), ..table(false, false) });
+    join(&mut leader);
+    tell(&mut leader, Merge { items: vec![written("put a=1 t=1", 500, ONE)] });
+    let due = own_rows(&leader.replica, EXPIRIES);
+    tell(&mut leader, Expire { due, window: Window::at(9_000) });
+    let tombstone = rows(&mut leader.replica).values().next().expect("it is the only row");
+    assert_eq!(tombstones::version(tombstone).unwrap(), Timestamp { wall_ms: 500, counter: 1, node: OWN.0 });
 }
 
 #[test]

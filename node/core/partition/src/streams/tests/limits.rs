@@ -36,12 +36,12 @@ fn a_read_shows_a_megabyte_at_most_and_goes_through_eight() {
     for (more, expected) in [(0, (4, 5)), (1, (3, 4))] {
         let mut leader = of_view(StreamView::NewImage);
         // The key counts twice, with three bytes.
-        let text = |a| "x".repeat(RECORDS_BYTES_MAX as usize / 4 - 7 + if a == 4 { more } else { 0 });
-        write_all(&mut leader, (1..=5).map(|a| format!("put a={a} s={}", text(a))));
+        let bytes = |a| RECORDS_BYTES_MAX as usize / 4 - 7 + if a == 4 { more } else { 0 };
+        tell_all(&mut leader, (1..=5).map(|a| padded(&format!("put a={a}"), bytes(a))));
         assert_eq!(stretch(&leader, 1, 9), expected);
     }
     let mut leader = of_view(StreamView::KeysOnly);
-    write_all(&mut leader, (0..35).map(|a| format!("put a={a} s={}", "x".repeat(256 * 1024))));
+    tell_all(&mut leader, (0..35).map(|a| padded(&format!("put a={a}"), 256 * 1024)));
     assert_eq!(stretch(&leader, 1, 99), (32, 33));
 }
 
@@ -86,6 +86,10 @@ fn shards_roll_at_their_time_are_listed_in_pages_and_keep_their_places() {
     for (created_ms, places) in [(0, [1, 2, 4]), (2_001, [2, 3, 4]), (3_001, [2, 4, 4])] {
         assert_eq!(ids.map(|id| find(&leader, id, RecordPlace::Since { created_ms }).unwrap()), places);
     }
+    assert_eq!(
+        [2, 3].map(|from| read(&leader, STREAM, ids[1], from, 1).unwrap().next),
+        [Some(SequenceNumber(3)), None]
+    );
     assert_eq!(find(&leader, ids[1], RecordPlace::After(SequenceNumber(1))), Err(Refusal::Trimmed));
 
     write_at(&mut leader, 4_000, "put a=4");
