@@ -9,6 +9,8 @@ pub(crate) mod local_indexes;
 mod page;
 mod replies;
 mod returns;
+#[cfg(test)]
+mod tests;
 pub(crate) mod write;
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! A partition in one hand: leader, log and replica of it in memory, driven by commands or by lines of text.
 
+pub(crate) mod features;
 mod lines;
 
 pub(crate) use lines::{check_partition, command, condition, item, show_item};

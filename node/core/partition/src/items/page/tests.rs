@@ -1,5 +1,7 @@
 //! Pages against sorted lists: every range, direction, limit and filter, cut into pages and joined again.
 
+mod edges;
+
 use crate::{
     Command, Refusal, Reply,
     items::{ItemsAs, Page, PageRange, PageReply, Position, Put},
