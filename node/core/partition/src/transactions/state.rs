@@ -3,6 +3,9 @@
 //! Bounds: intents by their bytes ([`INTENTS_BYTES_MAX`]), request tokens by count ([`REQUESTS_MAX`]), both asked for before more
 //! are taken; aborts by age and count, through the mark; commits by the intents that they belong to.
 
+#[cfg(test)]
+mod tests;
+
 use super::{
     Committed, Decision, IntendedChange, Intent, Place, REQUEST_AGE_MS_MAX, ReadTransactions, RememberedRequest,
     TransactionChange, TransactionId, TransactionsInFlight,

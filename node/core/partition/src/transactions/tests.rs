@@ -1,8 +1,11 @@
 //! Transactions in one hand: what is prepared, decided, finished, and what others see meanwhile.
 
+mod edges;
 mod in_flight;
 mod model;
+mod requests;
 mod stored;
+mod ways;
 
 use crate::{
     Attempt, Call, Close, Command, CommandId, RaiseMark, Refusal, Reply,

@@ -51,3 +51,24 @@ fn a_transaction_that_does_not_end_keeps_few_rows() {
     leader.write(&forget(2)).expect("forgotten");
     assert_eq!(journal_rows(&leader), 0, "nothing is open");
 }
+
+#[test]
+fn rows_go_as_soon_as_all_is_over_that_they_and_those_before_began() {
+    let begins = [
+        commit(1, Timestamp::MIN, None),
+        prepare(2, writes(&["put a=1", "put a=2"]), None),
+        commit(3, Timestamp::MIN, None),
+    ];
+    let ends = [forget(1), finish(2, None), forget(3)];
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        // Each bit says whether a command ends its entry.
+        for cuts in 32..64 {
+            let mut leader = Leader::of(table(false, false));
+            for (place, command) in begins.iter().chain(order.map(|end| &ends[end])).enumerate() {
+                let reply = if cuts >> place & 1 == 1 { leader.write(command) } else { leader.evaluate(command).reply };
+                assert!(reply.is_ok());
+            }
+            assert_eq!(journal_rows(&leader), 0, "{order:?} {cuts:b}");
+        }
+    }
+}

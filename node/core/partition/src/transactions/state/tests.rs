@@ -1,0 +1,63 @@
+//! The bounds of what a partition keeps of transactions. What is kept is made here, as commands would take too long.
+
+use super::*;
+use crate::{
+    Command, Reply,
+    testing::{Leader, features::key_of, table},
+    transactions::{
+        RequestToken,
+        tests::{HOME, abort, id, prepare, write},
+    },
+};
+use stator_changelog::ChangedBy;
+
+fn put(request: Option<RequestToken>) -> Command {
+    prepare(1, vec![write("put a=1")], request)
+}
+
+#[test]
+fn nothing_is_prepared_while_intents_are_too_large() {
+    let mut leader = Leader::of(table(false, false));
+    let (change, key) = (IntendedChange::Put(vec![0; INTENTS_BYTES_MAX / 64].into()), key_of("a=2"));
+    let intent = Arc::new(Intent { transaction: id(2), home: HOME, key, change, request: None, by: ChangedBy::Client });
+    (0..64).for_each(|number| leader.replica.state.parts.transactions.intend(vec![number].into(), intent.clone()));
+    assert_eq!(leader.evaluate(&put(None)).reply, Err(Refusal::Overloaded));
+    leader.replica.state.parts.transactions.settle(&vec![0].into());
+    assert!(leader.evaluate(&put(None)).reply.is_ok());
+}
+
+#[test]
+fn no_new_token_is_taken_while_there_are_too_many() {
+    let mut leader = Leader::of(table(false, false));
+    let remembered = RememberedRequest { payload: 1, transaction: None, decided_ms: leader.now_ms };
+    let tokens = (0..REQUESTS_MAX).map(|number| format!("{number:06}"));
+    leader.replica.state.parts.transactions.requests = tokens.map(|token| (token, remembered.clone())).collect();
+    let with = |token: &str| put(Some(RequestToken { token: token.to_owned(), payload: 1 }));
+    assert_eq!(leader.evaluate(&with("new")).reply, Err(Refusal::Overloaded));
+    assert!(matches!(leader.evaluate(&with("000007")).reply, Ok(Reply::Repeated(_))));
+    leader.replica.state.parts.transactions.requests.pop_first();
+    assert!(leader.evaluate(&with("new")).reply.is_ok());
+}
+
+#[test]
+fn the_oldest_aborts_go_when_there_are_too_many() {
+    let count = REMEMBERED_COUNT_MAX as u64;
+    let mut transactions =
+        Transactions { aborted: (0..count).map(TransactionId::first_of).collect(), ..Transactions::default() };
+    assert_eq!(transactions.mark_due(count), None);
+    transactions.aborted.insert(TransactionId::first_of(count));
+    assert_eq!(transactions.mark_due(count), Some(count / 4 + 1), "three quarters stay");
+}
+
+#[test]
+fn the_mark_is_due_at_twice_the_age_of_the_oldest_abort() {
+    let mut leader = Leader::of(table(false, false));
+    leader.write(&abort(1)).unwrap();
+    let state = &mut leader.replica.state;
+    state.parts.transactions.aborted.insert(TransactionId::first_of(9_000));
+    let due_ms = id(1).birth.wall_ms + 2 * REMEMBERED_AGE_MS_MAX;
+    assert_eq!(state.mark_due(due_ms - 1), None);
+    assert_eq!(state.mark_due(due_ms), Some(due_ms - REMEMBERED_AGE_MS_MAX));
+    state.progress.mark_ms = due_ms - REMEMBERED_AGE_MS_MAX;
+    assert_eq!(state.mark_due(due_ms), None, "it stands there already");
+}

@@ -1,0 +1,207 @@
+//! Writes come to the same, whether they come one by one, in one entry, or are prepared and finished.
+
+use super::*;
+use crate::{
+    Ask,
+    items::{COLLECTION_BYTES_MAX, IndexCount, Written, item_row_key},
+    pack::ENTRY_BYTES_MAX,
+    rows::TOMBSTONES,
+    streams::STREAM_BYTES_MAX,
+    testing::features::*,
+};
+use stator_changelog::{ChangeKind, ChangedBy};
+use stator_item::row;
+
+const BY: ChangedBy = ChangedBy::Function { hops: 3 };
+const BEFORE: [&str; 4] =
+    ["put a=1 r=1 n=1 s=p g=p t=50", "put a=1 r=2 i=2 x=word t=60", "put a=1 r=4 n=4", "put a=1 r=6"];
+/// In the order of their row keys, in which intents are finished.
+const LINES: [&str; 5] = [
+    "update a=1 r=1 SET s = :longer, g = :q, t = :70 REMOVE n",
+    "delete a=1 r=2",
+    "put a=1 r=3 n=3 t=80",
+    "put a=1 r=4 n=4",
+    "delete a=1 r=5",
+];
+const CHECK: &str = "check a=1 r=6 if attribute_exists(a)";
+/// Of a partition elsewhere whose clock is ahead.
+const AHEAD: Timestamp = Timestamp { wall_ms: 1_500, counter: 3, node: 2 };
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Way {
+    OneEntry,
+    WithDecision,
+    Prepared,
+    PreparedInFlight,
+    PreparedBeforeRestart,
+}
+
+const WAYS: [Way; 5] =
+    [Way::OneEntry, Way::WithDecision, Way::Prepared, Way::PreparedInFlight, Way::PreparedBeforeRestart];
+
+fn begun(is_global: bool) -> Leader {
+    let mut leader = Leader::of(rich_table());
+    if is_global {
+        leader.write(&replicate()).unwrap();
+    }
+    BEFORE.iter().for_each(|line| drop(written(&mut leader, line)));
+    leader
+}
+
+/// Carries out [`LINES`] and [`CHECK`]: their version, and what each is answered.
+fn transact(leader: &mut Leader, way: Way) -> (Timestamp, Vec<Written>) {
+    let mut writes = writes(&[&LINES[..], &[CHECK]].concat());
+    writes.iter_mut().for_each(|write| write.set_writer(BY));
+    if matches!(way, Way::OneEntry | Way::WithDecision) {
+        let elsewhere = Elsewhere { transaction: id(1), prepared: AHEAD, participants: vec![HOME] };
+        let one = TransactOne { writes, request: None, elsewhere: (way == Way::WithDecision).then_some(elsewhere) };
+        let Ok(Reply::Transacted(done)) = leader.write(&one.into()) else { panic!("it is taken") };
+        return (done.timestamp, done.written);
+    }
+    let prepare = prepare(1, writes, None);
+    let reply = if way == Way::PreparedInFlight { leader.evaluate(&prepare).reply } else { leader.write(&prepare) };
+    let Ok(Reply::Prepared(prepared)) = reply else { panic!("it is prepared") };
+    if way == Way::PreparedBeforeRestart {
+        restart(leader);
+    }
+    assert_eq!(leader.write(&finish(1, Some(AHEAD))), FINISHED);
+    (AHEAD, prepared.written)
+}
+
+/// What a partition holds, without versions.
+#[derive(PartialEq, Debug)]
+struct Held {
+    rows: Vec<(Vec<u8>, Vec<u8>)>,
+    counts: Vec<IndexCount>,
+    records: Vec<(ChangeKind, ChangedBy, [Option<String>; 2])>,
+}
+
+fn held(leader: &Leader) -> Held {
+    let rows = leader.replica.store.family(FamilyKind::Items).map(|(key, stored)| {
+        let value = match stator_item::key::row_key_index(key).expect("it is a row key") {
+            TOMBSTONES => &[],
+            index if index.0 <= 3 => row::split_row(stored).expect("it is a row").encoded_item,
+            _ => &stored[..],
+        };
+        (key.clone(), value.to_vec())
+    });
+    let records = records(leader).into_iter().map(|record| {
+        (record.kind, record.by, [record.old_image, record.new_image].map(|image| Some(show_item(&image?))))
+    });
+    Held { rows: rows.collect(), counts: leader.replica.state.counts(), records: records.collect() }
+}
+
+fn version(leader: &Leader, item: &str) -> Timestamp {
+    let row_key = item_row_key(&rich_table(), &key(item));
+    row::split_row(&leader.replica.store.rows[&FamilyKind::Items][&row_key]).expect("it is a row").header.written
+}
+
+#[test]
+fn a_transaction_leaves_what_its_writes_would_one_by_one() {
+    for is_global in [false, true] {
+        let mut single = begun(is_global);
+        let mut expected = Vec::new();
+        for mut command in LINES.map(command) {
+            command.set_writer(BY);
+            expected.push(crate::items::Put::answered(single.write(&command)).unwrap());
+        }
+        expected.push(Written { old_bytes: 6, new_bytes: 6, ..Written::default() });
+        for way in WAYS {
+            let mut leader = begun(is_global);
+            assert_eq!(transact(&mut leader, way).1, expected, "{way:?}");
+            assert_eq!(held(&leader), held(&single), "{way:?}, global: {is_global}");
+        }
+    }
+}
+
+#[test]
+fn all_that_a_transaction_changes_has_its_version_and_later_writes_are_above() {
+    for way in WAYS {
+        let mut leader = begun(false);
+        let kept = |leader: &Leader| ["a=1 r=4", "a=1 r=6"].map(|item| version(leader, item));
+        let before = kept(&leader);
+        let (timestamp, _) = transact(&mut leader, way);
+        assert_eq!(["a=1 r=1", "a=1 r=3"].map(|item| version(&leader, item)), [timestamp; 2], "{way:?}");
+        assert_eq!(kept(&leader), before, "{way:?}");
+        let records = records(&leader).into_iter().skip(BEFORE.len());
+        assert_eq!(records.map(|record| record.timestamp).collect::<Vec<_>>(), [timestamp; 3], "{way:?}");
+        written(&mut leader, "put a=2 r=1");
+        assert!(version(&leader, "a=2 r=1") > timestamp, "{way:?}");
+    }
+}
+
+#[test]
+fn a_late_finish_keeps_its_version_unless_the_item_has_a_later_one() {
+    for restarts in [false, true] {
+        let mut leader = begun(false);
+        let decided = prepared(&mut leader, 1, &["put a=1 r=1"]);
+        leader.now_ms += 50;
+        written(&mut leader, "put a=1 r=2");
+        let replaced = version(&leader, "a=1 r=2");
+        prepared(&mut leader, 2, &["delete a=1 r=4", "put a=1 r=2 n=1"]);
+        if restarts {
+            restart(&mut leader);
+        }
+        leader.write(&finish(1, Some(decided))).unwrap();
+        let record = records(&leader).pop().unwrap();
+        assert_eq!((record.timestamp, record.created_ms), (decided, leader.now_ms), "the log's times never fall");
+        leader.write(&finish(2, Some(decided))).unwrap();
+        assert!(version(&leader, "a=1 r=2") > replaced);
+    }
+}
+
+#[test]
+fn limits_cancel_a_transaction_but_not_what_was_prepared() {
+    let mut leader = begun(false);
+    let timestamp = prepared(&mut leader, 1, &["put a=1 r=9 x=word"]);
+    let lines = ["put a=1 r=7", "put a=2 r=1", "put a=1 r=8", CHECK];
+    let check = |leader: &mut Leader, reasons: [Option<CancellationReason>; 4]| {
+        for command in [one(&lines, None), prepare(2, writes(&lines), None)] {
+            assert_eq!(leader.write(&command), Err(Refusal::Cancelled(reasons.to_vec())));
+        }
+    };
+    set_collection_bytes(&mut leader, COLLECTION_BYTES_MAX - bytes_of("a=1 r=7"));
+    check(&mut leader, [None, None, Some(CancellationReason::CollectionFull), None]);
+    leader.replica.state.progress.change_bytes += STREAM_BYTES_MAX;
+    set_collection_bytes(&mut leader, 100);
+    let throttled = || Some(CancellationReason::Throttled);
+    check(&mut leader, [throttled(), throttled(), throttled(), None]);
+    set_collection_bytes(&mut leader, COLLECTION_BYTES_MAX);
+    assert_eq!(leader.write(&finish(1, Some(timestamp))), FINISHED);
+    assert_eq!(applied(&leader, "a=1 r=9"), "a=1 r=9 x=word");
+}
+
+#[test]
+fn a_prepared_item_is_not_sent_again_and_is_seen_whole_in_flight() {
+    let mut leader = Leader::of(table(false, false));
+    let timestamp = prepared(&mut leader, 1, &[&put_of_size("a=1", 50_000)]);
+    leader.evaluate(&finish(1, Some(timestamp)));
+    let entry = leader.propose().unwrap();
+    assert!(crate::codec::encode_entry(&entry).len() < 1_000);
+    let seen = leader.evaluate(&command("delete a=1 returns ALL_OLD")).reply;
+    leader.commit(&entry);
+    let seen = crate::items::Delete::answered(seen).unwrap().attributes.unwrap();
+    assert_eq!(show_item(&seen), applied(&leader, "a=1"));
+}
+
+#[test]
+fn deletes_of_large_items_are_finished_in_entries_that_are_not_too_large() {
+    let mut leader = Leader::of(table(false, true));
+    let Command::Put(put) = command(&put_of_size("a=1", 400_000)) else { panic!("it is a put") };
+    let header = stator_item::RowHeader { written: Timestamp::MIN, origin: 0 };
+    let stored = bytes::Bytes::from(row::encode_row_of(&header, 400_000, &put.item));
+    // More than a leader keeps below intents, so that some are read again.
+    let keys: Vec<String> = (0..50).map(|a| format!("a={a}")).collect();
+    let rows = keys.iter().map(|a| (item_row_key(&table(false, true), &key(a)), stored.clone()));
+    leader.replica.store.rows.entry(FamilyKind::Items).or_default().extend(rows);
+    leader.evaluate(&prepare(1, keys.iter().map(|a| write(&format!("delete {a}"))).collect(), None));
+    let mut left = keys.len();
+    while left > 0 {
+        let evaluated = leader.evaluate(&finish(1, Some(AHEAD)));
+        let effects = evaluated.effects.expect("intents are left");
+        assert!(effects.items.len() * put.item.len() < ENTRY_BYTES_MAX);
+        assert!(effects.items.iter().all(|item| item.counts[0].bytes < -399_000), "each deletes what was there");
+        left -= effects.items.len();
+        assert_eq!(evaluated.reply, Ok(Reply::Finished(Finished { is_more: left > 0 })));
+    }
+}
