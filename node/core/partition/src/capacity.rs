@@ -162,10 +162,13 @@ fn of_page(page: &PageReply, read: impl Fn(u64) -> Units) -> Units {
 mod tests {
     use super::*;
     use crate::{
+        EntryNumber,
+        caches::Loaded,
         items::{Delete, GlobalWrite, Got, WriteOptions},
-        transactions::{TransactOne, TransactedOne},
+        testing::item,
+        transactions::{Intended, ItemVersion, Place, Prepare, Prepared, TransactOne, TransactedOne, TransactionId},
     };
-    use stator_item::{IndexNumber, Key, KeyPart, Timestamp};
+    use stator_item::{IndexNumber, Key, KeyPart, Timestamp, Token, row};
 
     #[test]
     fn reads_round_up_to_4_kb() {
@@ -216,5 +219,47 @@ mod tests {
         assert_eq!(own(Err(Refusal::Overloaded)), Units::ZERO);
         assert_eq!(own(Err(Refusal::Cancelled(vec![None, None]))), Units::whole(2));
         assert_eq!(own(Ok(Reply::Got(Got::default()))), Units::whole(1));
+    }
+
+    const HOME: Place = Place { table: TableId(1), token: Token::MIN };
+
+    #[test]
+    fn a_failed_condition_costs_the_item_that_it_shows() {
+        let old_item = Some(row::item_encoding(&item(&format!("x={}", "y".repeat(2_048)))).into());
+        assert_eq!(Cost::of(&delete(), &Err(Refusal::ConditionFailed { old_item }), true).own, Units::whole(3));
+    }
+
+    #[test]
+    fn a_prepare_costs_all_its_writes_twice() {
+        let (transaction, index, row_key) = (TransactionId::default(), TableId(7), Bytes::from_static(b"entry"));
+        let prepare = Prepare { transaction, home: HOME, writes: Vec::new(), request: None }.into();
+        let global_writes = vec![GlobalWrite { index, row_key: row_key.clone(), old_bytes: 1_025, new_bytes: 1 }];
+        let index_bytes = vec![(IndexNumber(1), 1_025, 1)];
+        let written = Written { old_bytes: 2_049, index_bytes, global_writes, ..Written::default() };
+        let prepared = Ok(Reply::Prepared(Prepared { timestamp: Timestamp::MIN, written: vec![written; 2] }));
+        let entries = vec![EntryCost { index, row_key, units: Units::whole(4) }; 2];
+        assert_eq!(Cost::of(&prepare, &prepared, true), Cost { own: Units::whole(20), entries });
+        assert_eq!(Cost::of(&prepare, &Err(Refusal::Cancelled(vec![None; 3])), true).own, Units::whole(6));
+    }
+
+    #[test]
+    fn a_read_costs_what_it_looked_at() {
+        let got = |units: u64| Got { item: None, read_bytes: units * READ_UNIT_BYTES };
+        let transaction = TransactionId::default();
+        let met = |old, new| Reply::Intended(Box::new(Intended { transaction, home: HOME, old, new }));
+        let page = PageReply { read_bytes: 4_097, fetched_bytes: vec![1, 1, 4_097], ..PageReply::default() };
+        let looked = Some(TransactGot { version: ItemVersion::Missing { last_delete: 0 }, got: got(3) });
+        let loaded = Loaded { entry: EntryNumber(1), reply: Reply::Got(got(3)) };
+        for (reply, eventual_halves, strong_halves) in [
+            (Reply::Got(got(3)), 3, 6),
+            (met(got(3), got(1)), 3, 6),
+            (met(got(1), got(3)), 3, 6),
+            (Reply::Page(page), 6, 12),
+            (Reply::TransactGot(vec![looked, None]), 16, 16),
+            (Reply::Loaded(Box::new(loaded)), 3, 3),
+        ] {
+            let halves = |is_strong| Cost::of(&delete(), &Ok(reply.clone()), is_strong).own.halves();
+            assert_eq!((halves(false), halves(true)), (eventual_halves, strong_halves), "{reply:?}");
+        }
     }
 }

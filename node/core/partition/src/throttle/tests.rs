@@ -1,5 +1,7 @@
 //! However commands come, whatever leads where and whoever lends: no more passes than was earned; and what was earned does.
 
+mod edges;
+
 use super::*;
 use proptest::prelude::*;
 use stator_catalog::{
