@@ -2,10 +2,10 @@
 
 use super::Loaded;
 use crate::{
-    Command, Reply,
-    items::{Got, PageRange},
-    testing::{Leader, TABLE, command, page, show_item, table},
-    transactions::{Finish, Place, Prepare, TransactionId, TransactionWrite},
+    Ask, Command, Reply,
+    items::{Get, Got, PageRange, item_row_key},
+    testing::{Leader, TABLE, command, features::*, page, show_item, table},
+    transactions::{Finish, Place, Prepare, TransactOne, TransactionId, TransactionWrite},
 };
 use stator_catalog::TokenRange;
 use stator_item::{IndexNumber, Key, KeyPart, Number, Timestamp, Token, key};
@@ -67,4 +67,31 @@ fn a_load_names_the_entry_that_it_is_of() {
     let loaded = load(&leader, Command::Page(page(0, PageRange::Tokens(TokenRange::ALL))));
     assert!(loaded.entry > before);
     assert!(matches!(&loaded.reply, Reply::Page(page) if page.count == 2), "{:?}", loaded.reply);
+}
+
+#[test]
+fn caches_are_told_all_items_of_an_entry_and_none_of_their_other_rows() {
+    let mut leader = Leader::of(rich_table());
+    let keys = ["a=1 r=1", "a=1 r=2"];
+    let writes = keys.map(|key| match command(&format!("put {key} n=5 t=9")) {
+        Command::Put(put) => TransactionWrite::Put(put),
+        other => panic!("{other:?}"),
+    });
+    let one = TransactOne { writes: writes.to_vec(), request: None, elsewhere: None };
+    assert_eq!(told(&mut leader, &one.into()), keys.map(|key| item_row_key(&rich_table(), &key_of(key))));
+}
+
+#[test]
+fn what_a_cache_holds_answers_as_the_partition_would() {
+    let mut leader = Leader::of(table(false, false));
+    written(&mut leader, "put a=1 n=5 x=word");
+    for (whole, asked) in [("get a=1", "get a=1 only n"), ("get a=1", "get a=1"), ("get a=2", "get a=2 only n")] {
+        let loaded = load(&leader, command(whole));
+        let (state, rows) = (leader.replica.state.for_reads(), &leader.replica.store);
+        let live = command(whole).load().unwrap().read_live(&state, rows).expect("an item is read live");
+        assert_eq!(live.unwrap(), Ok(Reply::Loaded(Box::new(loaded.clone()))));
+        let Command::Get(get) = command(asked) else { panic!("it is a get") };
+        let projected = Get::answer(loaded.reply).unwrap().project(get.projection.as_ref()).unwrap();
+        assert_eq!(Ok(Reply::Got(projected)), leader.read(&get.into()), "{asked}");
+    }
 }

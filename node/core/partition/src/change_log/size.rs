@@ -99,4 +99,22 @@ mod tests {
         size.trim(SequenceNumber(101), SequenceNumber(100));
         assert_eq!(size.kept_bytes(written), 0);
     }
+
+    #[test]
+    fn sizes_are_exact_where_each_record_has_a_mark() {
+        let sizes = [1, 3, 1, 2, 5].map(|marks| marks * MARK_EVERY_BYTES);
+        let (mut size, written, last) = (LogSize::default(), sizes.iter().sum(), SequenceNumber(5));
+        for record in 0..5 {
+            size.write(SequenceNumber(record as u64 + 1), sizes[..record].iter().sum());
+        }
+        for trimmed in 0..5 {
+            size.trim(SequenceNumber(trimmed as u64 + 1), last);
+            assert_eq!(size.kept_bytes(written), sizes[trimmed..].iter().sum::<u64>());
+            for record in 0..5 {
+                let (exact, record) = (sizes[record.max(trimmed)..].iter().sum(), SequenceNumber(record as u64));
+                let told = (size.bytes_behind(record, written), size.estimate_behind(record, (last, written)));
+                assert_eq!(told, (exact, exact), "behind {record:?}, of which {trimmed} are gone");
+            }
+        }
+    }
 }

@@ -8,7 +8,7 @@ use crate::{
     triggers::{Retry, Stretch, TriggerChange, TriggerPosition, TriggerWindow},
 };
 use stator_catalog::MappingId;
-use stator_changelog::{ChangedBy, SequenceNumber};
+use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber};
 use stator_item::{Key, KeyPart, Token};
 
 const LARGE: usize = 50_000;
@@ -48,6 +48,19 @@ fn large_effects() -> Vec<Effects> {
         ..Effects::default()
     });
     all.push(Effects { rows, ..Effects::default() });
+    let change = Some(ChangeRecord {
+        sequence: SequenceNumber(0),
+        kind: ChangeKind::Modify,
+        by: ChangedBy::Client,
+        timestamp: Timestamp::MIN,
+        created_ms: 0,
+        origin: 0,
+        old_image: Some(large()),
+        new_image: Some(large()),
+    });
+    let item = ItemEffects { change: change.clone(), ..ItemEffects::default() };
+    all.push(Effects { items: vec![item; 2], ..Effects::default() });
+    all.push(Effects { change, ..Effects::default() });
     all
 }
 

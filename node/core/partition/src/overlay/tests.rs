@@ -3,6 +3,7 @@
 use crate::{
     Outcome, Overlay, Pack, Refusal, Reply,
     effects::{Effects, EntryNumber},
+    overlay::OVERLAY_BYTES_MAX,
     pack::ENTRY_BYTES_FULL,
     testing::{Leader, check_partition, command, show_item, table},
 };
@@ -111,4 +112,60 @@ fn packs_say_when_they_are_full() {
     assert_eq!((entry.after, entry.number), (leader.replica.state.last_entry(), EntryNumber(10)));
     assert_eq!(entry.effects.len(), 4);
     assert!(pack.is_empty() && pack.take(&overlay).is_none());
+}
+
+#[test]
+fn an_overlay_is_full_until_entries_are_applied() {
+    let mut leader = Leader::of(table(false, true));
+    let row = crate::RowWrite { key: Bytes::new(), value: Some(vec![0; OVERLAY_BYTES_MAX / 64].into()) };
+    let entries = [0, 1].map(|_| {
+        assert!(!leader.overlay.is_full());
+        let first = leader.overlay.last_timestamp().next(0, 0);
+        let second = first.next(0, 0);
+        for timestamp in [first, second] {
+            leader.pack.add(
+                Effects { rows: vec![row.clone(); 16], ..Effects::default() },
+                timestamp,
+                &mut leader.overlay,
+            );
+        }
+        let entry = leader.propose().unwrap();
+        assert_eq!(entry.timestamp, second, "an entry has the timestamp of its last command");
+        assert!(!leader.pack.is_full(), "the next one begins empty");
+        entry.number
+    });
+    let (overlay, both) = (&mut leader.overlay, entries[1]);
+    let bytes = overlay.bytes();
+    assert!(overlay.is_full());
+    overlay.release(entries[0]);
+    assert_eq!((overlay.is_full(), overlay.bytes(), overlay.applied_entry()), (false, bytes / 2, entries[0]));
+    overlay.release(both);
+    overlay.release(entries[0]);
+    assert_eq!((overlay.bytes(), overlay.applied_entry(), overlay.row(&[])), (0, both, None));
+}
+
+#[test]
+fn entries_that_are_applied_together_are_let_go_together() {
+    let mut leader = Leader::of(table(false, true));
+    for line in ["put a=1", "put a=2"] {
+        leader.evaluate(&command(line));
+        let entry = leader.propose().unwrap();
+        leader.replica.apply(&entry, entry.term);
+    }
+    leader.overlay.release(leader.replica.state.last_entry());
+    assert!(leader.overlay.is_empty());
+    assert_eq!(leader.evaluate(&command("put a=1")).based_on, None);
+}
+
+#[test]
+fn a_new_overlay_goes_on_behind_what_is_applied() {
+    let mut leader = Leader::of(table(false, true));
+    let applied = leader.replica.state.last_entry();
+    leader.overlay = Overlay::new(9, &leader.replica.state, EntryNumber(0));
+    assert_eq!(leader.overlay.applied_entry(), applied);
+    leader.now_ms = 0;
+    counted(&mut leader);
+    let entry = leader.propose().unwrap();
+    assert_eq!((entry.term, entry.after, entry.number), (9, applied, EntryNumber(applied.0 + 1)));
+    assert_eq!(leader.commit(&entry), Outcome::HadEffect);
 }

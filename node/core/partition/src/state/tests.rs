@@ -1,9 +1,11 @@
 //! What is remembered, what is forgotten, and what of it stands in rows.
 
+mod rows;
+
 use super::*;
 use crate::{
     effects::Remembered,
-    testing::{Leader, PARTITION, Replica, Store, command, table},
+    testing::{Leader, PARTITION, Replica, Store, command, features::*, table},
 };
 use bytes::Bytes;
 
@@ -27,9 +29,10 @@ fn ids_are_bounded_by_count_bytes_and_age() {
     assert_eq!(full.len(), REMEMBERED_COUNT_MAX / 4 * 3);
     assert_eq!(full.mark_due(count), None);
 
+    assert_eq!(ids(0..8, REMEMBERED_BYTES_MAX / 8).mark_due(0), None);
     let mut large = ids(0..9, REMEMBERED_BYTES_MAX / 8);
     large.forget_below(large.mark_due(0).expect("they are too large"));
-    assert_eq!(large.len(), 6);
+    assert_eq!((large.len(), large.mark_due(0)), (6, None));
 
     let mut old = ids([0, 1_000, REMEMBERED_AGE_MS_MAX].into_iter(), 1);
     assert_eq!(old.mark_due(2 * REMEMBERED_AGE_MS_MAX - 1), None);
@@ -65,6 +68,9 @@ fn damaged_rows_are_an_error() {
         let loaded = PartitionState::load(PARTITION, &damaged);
         assert!(loaded.is_err(), "{key:?}");
     }
+    let mut headless = whole.clone();
+    headless.rows.get_mut(&FamilyKind::State).unwrap().pop_first();
+    assert!(PartitionState::load(PARTITION, &headless).is_err(), "without its progress it is not a new partition");
     let mut unknown = whole.clone();
     let strange = [&PARTITION.0.to_be_bytes()[..], &[200]].concat();
     unknown.rows.get_mut(&FamilyKind::State).unwrap().insert(strange, vec![1].into());
@@ -108,4 +114,38 @@ fn a_row_of_ids_stands_until_all_of_them_are_forgotten() {
     assert_eq!(remembered.forget_below(41), None);
     assert_eq!(remembered.forget_below(u64::MAX), Some(EntryNumber(4)));
     assert!(remembered.is_empty());
+}
+
+#[test]
+fn old_ids_make_the_mark_due() {
+    let mut leader = Leader::of(table(false, false));
+    leader.write(&command("put a=1")).unwrap();
+    let now_ms = leader.now_ms + 2 * REMEMBERED_AGE_MS_MAX;
+    assert_eq!(leader.replica.state.mark_due(now_ms), Some(now_ms - REMEMBERED_AGE_MS_MAX));
+}
+
+#[test]
+fn what_was_taken_for_a_read_is_current_until_rows_may_have_moved() {
+    let described = |version| Command::from(TableDescription { version, ..table(false, false) });
+    let mut leader = leader_on(Replica::new(), 1_000);
+    for (command, is_current) in
+        [(described(1), false), (command("put a=1"), true), (described(2), false), (crate::Close.into(), false)]
+    {
+        let taken = leader.replica.state.for_reads();
+        assert!(taken.is_current(&leader.replica.state));
+        leader.write(&command).unwrap();
+        assert_eq!(taken.is_current(&leader.replica.state), is_current, "{command:?}");
+    }
+    let taken = leader.replica.state.for_reads();
+    leader.replica.state.progress.epoch += 1;
+    assert!(!taken.is_current(&leader.replica.state));
+}
+
+#[test]
+fn a_description_is_taken_by_its_table_and_its_indexes_only() {
+    let other = TableDescription { id: TableId(99), version: 2, ..table(false, false) };
+    for mut leader in [Leader::of(rich_table()), index_leader(rich_table())] {
+        assert!(matches!(leader.write(&other.clone().into()), Err(Refusal::Invalid(_))));
+        assert_eq!(leader.replica.state.description().map(|table| table.version), Some(1));
+    }
 }

@@ -1,0 +1,86 @@
+//! Which rows are a partition's: all of them go into a snapshot, and go with its table.
+
+use super::*;
+use crate::{
+    Close, apply,
+    rows::{COLLECTION_SIZES, EXPIRIES, TOMBSTONES, every_items_bounds},
+    testing::TABLE,
+};
+use stator_catalog::LocalIndex;
+use stator_item::key;
+use std::collections::BTreeSet;
+
+/// One half of a table with five local indexes, with rows of every kind.
+fn half(number: u64) -> Leader {
+    let mut table = rich_table();
+    let more = |number| LocalIndex { number: IndexNumber(number), ..table.local_indexes[0].clone() };
+    let more = [4, 5].map(more);
+    table.local_indexes.extend(more);
+    let tokens = TokenRange::slice(number, 2);
+    // It begins within a slice of the order of expiry.
+    let first = (0..20).map(|a| key_of(&format!("a={a}")).token()).filter(|token| tokens.contains(*token)).min();
+    let tokens = TokenRange { first: first.expect("items lie in both"), ..tokens };
+    let mut leader = Leader::with(Replica::of(PartitionId(number), TABLE, tokens), table);
+    leader.write(&replicate()).unwrap();
+    for a in (0..20).filter(|a| tokens.contains(key_of(&format!("a={a}")).token())) {
+        written(&mut leader, &format!("put a={a} r=1 n=1 s=x i=1 t=99"));
+        written(&mut leader, &format!("delete a={a} r=2"));
+    }
+    leader
+}
+
+fn row_keys(leader: &Leader) -> Vec<Vec<u8>> {
+    leader.replica.store.family(FamilyKind::Items).map(|(key, _)| key.clone()).collect()
+}
+
+#[test]
+fn the_bounds_of_a_partition_hold_all_its_rows_and_no_others() {
+    let halves = [half(0), half(1)];
+    let all = halves.each_ref().map(row_keys).concat();
+    let indexes: BTreeSet<IndexNumber> = all.iter().filter_map(|row_key| key::row_key_index(row_key)).collect();
+    assert_eq!(indexes, (0..=5).map(IndexNumber).chain([COLLECTION_SIZES, EXPIRIES, TOMBSTONES]).collect());
+    for half in &halves {
+        let state = &half.replica.state;
+        for bounds in [state.items_bounds(), every_items_bounds(TABLE, state.tokens())] {
+            let holds = |key: &&Vec<u8>| bounds.iter().any(|(start, end)| *key >= start && Some(*key) < end.as_ref());
+            assert_eq!(all.iter().filter(holds).cloned().collect::<Vec<_>>(), row_keys(half));
+        }
+    }
+}
+
+#[test]
+fn a_closed_partition_has_dropped_its_own_rows_only() {
+    let (mut closing, other) = (half(0), half(1));
+    let others = other.replica.store.rows[&FamilyKind::Items].clone();
+    closing.replica.store.rows.entry(FamilyKind::Items).or_default().extend(others);
+    closing.write(&Close.into()).unwrap();
+    assert_eq!(row_keys(&closing), row_keys(&other));
+    let state = &closing.replica.state;
+    assert!(state.remembered.is_empty() && state.counts().iter().all(|count| (count.items, count.bytes) == (0, 0)));
+}
+
+#[test]
+fn a_global_index_has_nothing_of_its_tables_local_ones() {
+    let state = index_leader(rich_table()).replica.state;
+    assert_eq!(state.counts(), [IndexCount::default()]);
+    assert_eq!(
+        state.items_bounds(),
+        [key::token_bounds(GLOBAL, IndexNumber::ITEMS, state.tokens().first, state.tokens().last)]
+    );
+}
+
+#[test]
+fn the_rows_of_an_entry_tell_the_soonest_expiry_that_they_bring() {
+    let mut leader = Leader::of(rich_table());
+    for (lines, soonest) in [
+        (&["put a=1 r=1 t=70", "put a=1 r=2 t=50", "put a=1 r=3 t=90"][..], Some(50)),
+        (&["put a=1 r=2 t=80"], Some(80)),
+        (&["delete a=1 r=1", "put a=2 r=1 n=5"], None),
+    ] {
+        lines.iter().for_each(|line| drop(leader.evaluate(&command(line))));
+        let entry = leader.propose().unwrap();
+        let applied = apply(entry.clone(), entry.term, &mut leader.replica.state.clone());
+        assert_eq!(applied.writes.soonest_expiry_s(), soonest, "{lines:?}");
+        leader.commit(&entry);
+    }
+}
