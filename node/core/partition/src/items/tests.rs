@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    Ask, Close, Command, Refusal, Reply,
+    Ask, Close, Command, ReadRow, Refusal, Reply,
     global_indexes::CHANGE_LOG_BYTES_MAX,
     streams::STREAM_BYTES_MAX,
     testing::{Leader, Replica, check_partition, command, features::*, item, page, table},
@@ -245,6 +245,8 @@ fn other_regions_learn_of_writes_that_change_nothing_here() {
     let told: Vec<_> =
         records.iter().cloned().map(|record| (record.kind, record.old_image, record.new_image)).collect();
     assert_eq!(told, expected);
+    let tombstone = crate::regions::tombstones::row_key(&item_row_key(&table(true, false), &key_of("a=1 r=2")));
+    assert_eq!(leader.replica.store.get(&tombstone).unwrap(), None, "the item is there again");
     for record in &records {
         assert_eq!(key_of_record(&table(true, false), record).unwrap(), key_of("a=1 r=2"));
     }
@@ -285,4 +287,17 @@ fn items_are_neither_written_nor_read_before_or_after_their_table() {
 #[test]
 fn items_are_not_written_to_an_index() {
     assert!(matches!(index_leader(rich_table()).write(&command("put a=1 r=1")), Err(Refusal::Invalid(_))));
+}
+
+#[test]
+fn in_a_global_table_versions_follow_the_agreed_time_and_rise_for_each_item() {
+    let mut leader = Leader::of(table(false, false));
+    leader.write(&replicate()).unwrap();
+    leader.now_ms = 90_000;
+    ["put a=1", "delete a=2"].iter().for_each(|line| drop(written(&mut leader, line)));
+    leader.ahead_ms = Some(60_000);
+    ["put a=1 n=1", "put a=2", "put a=3"].iter().for_each(|line| drop(written(&mut leader, line)));
+    let versions: Vec<_> = records(&leader).iter().map(|record| record.timestamp).collect();
+    assert!(versions[2] > versions[0] && versions[3] > versions[1], "{versions:?}");
+    assert_eq!(versions[4].wall_ms, 30_000);
 }

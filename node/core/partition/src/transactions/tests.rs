@@ -450,6 +450,9 @@ fn a_large_transaction_takes_several_entries() {
         (1..=10).map(|r| write(&format!("put a=1 r={r} n={r} s=s i={r} x={}", "y".repeat(390_000)))).collect();
     let whole = Command::TransactOne(Box::new(TransactOne { writes: large.clone(), request: None, elsewhere: None }));
     assert_eq!(leader.write(&whole), Err(Refusal::TooLargeForOne));
+    let elsewhere = Some(Elsewhere { transaction: id(1), prepared: Timestamp::MIN, participants: vec![HOME] });
+    let deciding = TransactOne { writes: large.clone(), request: None, elsewhere };
+    assert_eq!(leader.write(&deciding.into()), Err(Refusal::TooLargeForOne));
     let Ok(Reply::Prepared(prepared)) = leader.write(&prepare(1, large.clone(), None)) else {
         panic!("it is prepared")
     };

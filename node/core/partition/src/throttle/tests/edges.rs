@@ -81,11 +81,13 @@ fn a_full_partition_of_an_index_refuses_exactly_its_own_tokens() {
         (OTHER, 0, u64::MAX, false),
     ] {
         let mut throttle = node(0..1, 1);
-        throttle.note_full(index, TokenRange { first: Token(first), last: Token(last) }, SECOND, NOW);
+        for until in [SECOND, SECOND * 2] {
+            throttle.note_full(index, TokenRange { first: Token(first), last: Token(last) }, until, NOW);
+        }
         if index == INDEX {
             throttle.note_full(INDEX, TokenRange { first: Token(0), last: Token(1) }, SECOND * 2, NOW);
         }
-        assert_eq!(throttle.admit_entry(&indexed, &entry, NOW).is_err(), is_full, "{index:?} {first} {last}");
+        assert_eq!(throttle.admit_entry(&indexed, &entry, SECOND).is_err(), is_full, "{index:?} {first} {last}");
     }
 }
 
@@ -163,4 +165,38 @@ fn a_loan_is_what_is_wanted_of_the_pool_that_is_asked() {
     assert!(borrower.lend(&table, Pool::Write, units(5), NOW).is_empty(), "a debt is not lent");
     borrower.borrow(Pool::Read, lent);
     assert_eq!((exhaust(&mut borrower, &table, Read).0, exhaust(&mut borrower, &table, Write).0), (15, 0));
+}
+
+#[test]
+fn a_partitions_limit_follows_its_warm_throughput_and_leaves_out_global_entries() {
+    let warm = |write_units| table(Billing::OnDemand { throughput: None }, Throughput { read_units: 1, write_units });
+    let mut throttle = node(0..1, 1);
+    let with_entry = Cost { own: Units::whole(400), entries: vec![entry("g", 300)] };
+    throttle.charge(PartitionId(0), &warm(1), (Write, &with_entry), NOW);
+    assert_eq!(consume(&mut throttle, &warm(3_000), 0, 100, NOW), 600);
+    assert!(throttle.receive(PartitionId(0), &warm(3_000), Units::ZERO, NOW) > Duration::ZERO, "nothing is left");
+    assert_eq!(consume(&mut throttle, &warm(3_000), 0, 100, SECOND), 3_000);
+}
+
+#[test]
+fn what_was_saved_at_a_higher_capacity_is_not_lent() {
+    let mut throttle = node(0..1, 1);
+    consume(&mut throttle, &provisioned_table(1, 10), 0, 1, NOW);
+    let lent = throttle.lend(&provisioned_table(1, 1), Pool::Write, units(9_000), SECOND * 1_000);
+    assert_eq!(lent, units(BURST_SECONDS - 1));
+}
+
+#[test]
+fn a_partition_earns_from_when_it_leads_and_wants_by_its_latest_debt() {
+    let (table, mut throttle) = (provisioned_table(1, 10), node(0..1, 2));
+    consume(&mut throttle, &table, 0, 1, NOW);
+    throttle.lead(PartitionId(1), TokenRange::slice(1, 2), SECOND);
+    assert_eq!(consume(&mut throttle, &table, 0, 6, SECOND * 3), 30, "of 5, 10 and 10");
+    assert_eq!(throttle.take_wanting(), [(Pool::Write, units(15))].into());
+}
+
+#[test]
+fn however_small_a_partition_is_it_has_the_limit_of_one() {
+    let table = table(Billing::OnDemand { throughput: None }, Throughput::default());
+    assert_eq!(consume(&mut node(0..1, 8), &table, 0, 1, NOW), PARTITION_WRITE_UNITS);
 }

@@ -6,7 +6,7 @@ use crate::{
     testing::{Leader, features::key_of, table},
     transactions::{
         RequestToken,
-        tests::{HOME, abort, id, prepare, write},
+        tests::{HOME, abort, commit, id, prepare, write},
     },
 };
 use stator_changelog::ChangedBy;
@@ -22,6 +22,9 @@ fn nothing_is_prepared_while_intents_are_too_large() {
     let intent = Arc::new(Intent { transaction: id(2), home: HOME, key, change, request: None, by: ChangedBy::Client });
     (0..64).for_each(|number| leader.replica.state.parts.transactions.intend(vec![number].into(), intent.clone()));
     assert_eq!(leader.evaluate(&put(None)).reply, Err(Refusal::Overloaded));
+    let request = Some(RequestToken { token: "token".to_owned(), payload: 1 });
+    leader.evaluate(&commit(3, id(3).birth, request.clone()));
+    assert!(matches!(leader.evaluate(&put(request)).reply, Ok(Reply::Repeated(_))), "a repeat needs no room");
     leader.replica.state.parts.transactions.settle(&vec![0].into());
     assert!(leader.evaluate(&put(None)).reply.is_ok());
 }
@@ -47,6 +50,19 @@ fn the_oldest_aborts_go_when_there_are_too_many() {
     assert_eq!(transactions.mark_due(count), None);
     transactions.aborted.insert(TransactionId::first_of(count));
     assert_eq!(transactions.mark_due(count), Some(count / 4 + 1), "three quarters stay");
+
+    let mut leader = Leader::of(table(false, false));
+    leader.write(&put(None)).unwrap();
+    leader.replica.state.parts.transactions = transactions;
+    let id_is_old_ms = leader.now_ms + 2 * REMEMBERED_AGE_MS_MAX;
+    assert_eq!(
+        leader.replica.state.mark_due(id_is_old_ms),
+        Some(id_is_old_ms - REMEMBERED_AGE_MS_MAX),
+        "the higher mark"
+    );
+    let late = (0..=count).map(|birth_ms| TransactionId::first_of(200_000 + birth_ms));
+    leader.replica.state.parts.transactions.aborted = late.collect();
+    assert_eq!(leader.replica.state.mark_due(id_is_old_ms), Some(200_000 + count / 4 + 1));
 }
 
 #[test]

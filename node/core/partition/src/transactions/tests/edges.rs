@@ -52,12 +52,16 @@ fn an_intent_lies_above_its_item_and_waits_for_its_home() {
     written(&mut leader, "put a=1");
     let before = leader.replica.state.last_timestamp();
     leader.now_ms = 1_000;
-    assert!(prepared(&mut leader, 1, &["delete a=1"]) > before);
+    let (transaction, home) = (id(1), Place { table: stator_item::TableId(99), ..HOME });
+    let prepare = Prepare { transaction, home, writes: writes(&["check a=1 if attribute_exists(a)"]), request: None };
+    assert!(matches!(leader.write(&prepare.into()), Ok(Reply::Prepared(prepared)) if prepared.timestamp > before));
     assert!(!leader.replica.state.is_settled());
     let place = Place { table: TABLE, token: key("a=1").token() };
     let unfinished: Vec<_> = leader.replica.state.unfinished_transactions().collect();
-    assert_eq!(unfinished, [Unfinished::Intent { transaction: id(1), home: HOME, place }]);
-    assert_eq!(unfinished[0].waits_for(), [HOME]);
+    assert_eq!(unfinished, [Unfinished::Intent { transaction, home, place }]);
+    assert_eq!(unfinished[0].waits_for(), [home]);
+    leader.write(&finish(1, Some(before))).unwrap();
+    assert!(leader.replica.state.is_settled(), "also what changes nothing is finished");
 }
 
 #[test]
@@ -66,8 +70,15 @@ fn the_mark_ends_the_transactions_that_were_born_below_it() {
     for (birth_ms, is_over) in [(born_ms, false), (born_ms + 1, true)] {
         let mut leader = Leader::of(table(false, false));
         leader.now_ms = 5_000;
-        leader.write(&abort(1)).unwrap();
+        for transaction in
+            [id(1), TransactionId { birth: Timestamp { wall_ms: 4_000, ..id(1).birth }, number: u128::MAX }]
+        {
+            leader.write(&Decide { transaction, verdict: Verdict::Abort }.into()).unwrap();
+        }
+        let decided = committed(leader.write(&commit(5, Timestamp::MIN, None)));
         leader.write(&RaiseMark { birth_ms }.into()).unwrap();
+        let again = leader.write(&decide_with(5, &["put a=1"], Timestamp::MIN, None));
+        assert_eq!(committed(again), decided, "a commit stands, however old");
         assert_eq!(shown(&leader, 1), (!is_over).then_some(Decision::Aborted));
         for deciding in [commit(2, Timestamp::MIN, None), decide_with(3, &["put a=1"], Timestamp::MIN, None)] {
             assert_eq!(leader.write(&deciding).err(), is_over.then_some(Refusal::TooOld), "{deciding:?}");
@@ -95,7 +106,8 @@ fn what_concerns_the_whole_partition_is_no_reason_of_one_item() {
     let mut leader = Leader::of(table(false, false));
     let token = key("a=1").token();
     leader.replica.state.progress.tokens = stator_catalog::TokenRange { first: token, last: token };
-    let (lines, stale) = (["put a=1", "put a=2"], Err(Refusal::StaleEpoch { current: 1 }));
+    leader.replica.state.progress.epoch = 3;
+    let (lines, stale) = (["put a=1", "put a=2"], Err(Refusal::StaleEpoch { current: 3 }));
     assert_eq!(leader.write(&one(&lines, None)), stale);
     assert_eq!(leader.write(&prepare(1, writes(&lines), None)), stale);
     assert_eq!(leader.read(&TransactGet { gets: vec![get("a=1"), get("a=2")], versions_only: false }.into()), stale);
@@ -154,5 +166,19 @@ fn an_item_that_came_and_went_is_noticed_after_a_restart_too() {
     for line in ["put a=3 x=word", "put a=3", "delete a=2"] {
         written(&mut leader, line);
         assert_eq!(look(&leader), after, "{line} does not concern it");
+    }
+}
+
+#[test]
+fn an_item_that_comes_and_goes_within_one_entry_has_that_entry_as_its_version() {
+    for restarts in [false, true] {
+        let mut leader = Leader::of(table(false, false));
+        leader.evaluate(&command("put a=1"));
+        written(&mut leader, "delete a=1");
+        let last_delete = leader.replica.state.last_entry().0;
+        if restarts {
+            restart(&mut leader);
+        }
+        assert_eq!(transact_get(&leader, &["a=1"]), [Some((ItemVersion::Missing { last_delete }, None))]);
     }
 }

@@ -72,6 +72,8 @@ fn rivals() -> Vec<Command> {
 struct Lagging {
     leader: Leader,
     newest: Replica,
+    /// All its entries stay in flight.
+    is_stuck: bool,
 }
 
 impl Lagging {
@@ -90,14 +92,16 @@ impl Lagging {
         let (prompt, applied) = (self.on(&self.newest, command), self.on(&self.leader.replica, command));
         let late = self.leader.evaluate(command);
         assert_eq!(Evaluated { based_on: None, ..late.clone() }, prompt, "{story}");
-        assert!(late.based_on.is_none_or(|entry| entry == self.newest.state.last_entry()), "{story}");
+        assert!(late.based_on.is_none_or(|entry| entry > self.leader.replica.state.last_entry()), "{story}");
         let Some(entry) = self.leader.propose() else {
             let is_so_already = applied.effects.is_none() && applied.reply == late.reply;
             assert!(is_so_already || late.based_on.is_some(), "{story}: the reply waits for what it was read from");
             return;
         };
-        self.leader.overlay.release(self.newest.state.last_entry());
-        self.leader.replica = self.newest.clone();
+        if !self.is_stuck {
+            self.leader.overlay.release(self.newest.state.last_entry());
+            self.leader.replica = self.newest.clone();
+        }
         self.newest.apply(&entry, entry.term);
     }
 }
@@ -105,15 +109,21 @@ impl Lagging {
 #[test]
 fn each_command_sees_each_other_in_flight_and_waits_for_it() {
     let rivals = rivals();
-    for applied in [&[][..], &[0, 3, 5], &[5, 6, 4]] {
+    let pairs = (0..rivals.len()).flat_map(|first| (0..rivals.len()).map(move |second| (first, second)));
+    let pairs: Vec<_> = pairs.collect();
+    let (put, first_prepare, second_prepare, first_commit, second_commit) = (0, 3, 4, 5, 6);
+    for applied in
+        [&[][..], &[put, first_prepare], &[put, second_prepare, first_commit], &[first_commit, second_commit]]
+    {
         let mut leader = Leader::of(table(false, false));
         applied.iter().for_each(|number| drop(leader.write(&rivals[*number]).unwrap()));
-        for (first, second) in (0..rivals.len()).flat_map(|first| (0..rivals.len()).map(move |second| (first, second)))
-        {
-            let replica = leader.replica.clone();
-            let mut lagging = Lagging { leader: leader_on(replica.clone(), 2_000), newest: replica };
-            let story = format!("{first} and {second} in turns, after {applied:?}");
-            [first, second, first, second].iter().for_each(|number| lagging.step(&rivals[*number], &story));
+        for is_stuck in [false, true] {
+            for &(first, second) in &pairs {
+                let newest = leader.replica.clone();
+                let mut lagging = Lagging { leader: leader_on(newest.clone(), 2_000), newest, is_stuck };
+                let story = format!("{first} and {second} in turns after {applied:?}, stuck: {is_stuck}");
+                [first, second, first, second].iter().for_each(|number| lagging.step(&rivals[*number], &story));
+            }
         }
     }
 }

@@ -115,3 +115,19 @@ fn tokens_are_forgotten_by_when_they_were_last_decided() {
     }
     assert_eq!(leader.write(&put("again")), REPEATED);
 }
+
+#[test]
+fn a_command_that_was_long_on_its_way_counts_from_its_turn() {
+    let (mut leader, command) = (Leader::of(table(false, false)), &one(&["put a=1"], request("token", 1)));
+    leader.now_ms = 50_000;
+    let late = leader.evaluate_as(&Call { id: CommandId(99), birth: id(1).birth, attempt: Attempt::First, command });
+    assert_eq!(late.timestamp.wall_ms, leader.now_ms);
+    leader.now_ms += REQUEST_AGE_MS_MAX - 1;
+    assert_eq!(leader.write(command), REPEATED);
+}
+
+#[test]
+fn the_read_of_a_write_asks_for_the_whole_item_at_its_place() {
+    let read = PlacedWrite { place: HOME, write: write("put a=1 n=5") }.read();
+    assert_eq!((read.place, read.get.into()), (HOME, command("get a=1")));
+}

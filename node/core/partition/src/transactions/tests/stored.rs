@@ -53,7 +53,7 @@ fn a_transaction_that_does_not_end_keeps_few_rows() {
 }
 
 #[test]
-fn rows_go_as_soon_as_all_is_over_that_they_and_those_before_began() {
+fn no_row_is_left_however_entries_begin_and_end_transactions() {
     let begins = [
         commit(1, Timestamp::MIN, None),
         prepare(2, writes(&["put a=1", "put a=2"]), None),
@@ -71,4 +71,33 @@ fn rows_go_as_soon_as_all_is_over_that_they_and_those_before_began() {
             assert_eq!(journal_rows(&leader), 0, "{order:?} {cuts:b}");
         }
     }
+}
+
+#[test]
+fn a_row_does_not_stand_for_the_next_intent_on_its_item() {
+    for is_one_entry in [false, true] {
+        let mut leader = Leader::of(table(false, false));
+        let first = prepare(1, writes(&["put a=1"]), None);
+        assert!(if is_one_entry { leader.evaluate(&first).reply } else { leader.write(&first) }.is_ok());
+        leader.evaluate(&finish(1, None));
+        prepared(&mut leader, 2, &["put a=1"]);
+        assert_eq!(journal_rows(&leader), 1);
+    }
+}
+
+#[test]
+fn an_old_row_that_is_written_anew_takes_those_behind_it_along() {
+    let mut leader = Leader::of(table(false, false));
+    prepared(&mut leader, 0, &["put a=1"]);
+    // Rows that begin and end nothing that stays, without the harness's look at all rows after each entry.
+    for number in 1..=JOURNAL_ROWS_MAX as u128 {
+        leader.evaluate(&commit(number, Timestamp::MIN, None));
+        leader.evaluate(&forget(number));
+        let entry = leader.propose().unwrap();
+        leader.overlay.release(entry.number);
+        let applied = crate::apply(entry, crate::testing::TERM, &mut leader.replica.state);
+        leader.replica.store.write(&applied.writes);
+    }
+    assert_eq!(journal_rows(&leader), 1);
+    assert_eq!(PartitionState::load(PARTITION, &leader.replica.store).unwrap(), Some(leader.replica.state));
 }

@@ -204,4 +204,16 @@ fn deletes_of_large_items_are_finished_in_entries_that_are_not_too_large() {
         left -= effects.items.len();
         assert_eq!(evaluated.reply, Ok(Reply::Finished(Finished { is_more: left > 0 })));
     }
+    let is_kept =
+        |a: &String| leader.overlay.parts.transactions.replaced(&item_row_key(&table(false, true), &key(a))).is_some();
+    assert!(!keys.iter().any(is_kept), "a later intent would be finished on an item of the past");
+}
+
+#[test]
+fn a_collection_that_a_transaction_empties_begins_anew() {
+    let mut leader = Leader::of(table(true, false));
+    written(&mut leader, "put a=1 r=1 x=word");
+    leader.write(&one(&["delete a=1 r=1", "put a=1 r=2"], None)).unwrap();
+    let checked = crate::check::check(&leader.replica.state, &leader.replica.store).unwrap();
+    assert_eq!((checked.items, checked.findings), (1, Vec::new()));
 }

@@ -173,3 +173,15 @@ fn what_is_no_index_or_no_place_in_it_is_refused() {
         assert!(matches!(leader.read(&page.clone().into()), Err(Refusal::Invalid(_))), "{page:?}");
     }
 }
+
+#[test]
+fn a_scan_stays_within_its_segment_and_its_partition() {
+    let (mut leader, mut items) = filled();
+    items.sort_by_key(|item| place(item).token());
+    let token = place(&items[12]).token();
+    let middle = TokenRange { first: token, last: token };
+    for (own, asked) in [(middle, TokenRange::ALL), (TokenRange::ALL, middle)] {
+        leader.replica.state.progress.tokens = own;
+        check_range(&leader, &page(0, PageRange::Tokens(asked)), items[12..24].to_vec());
+    }
+}
