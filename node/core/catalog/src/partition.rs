@@ -115,4 +115,14 @@ mod tests {
             assert_eq!(TokenRange::slice(count - 1, count).last, Token(u64::MAX));
         }
     }
+
+    #[test]
+    fn both_ends_belong_to_a_range() {
+        let range = |first, last| TokenRange { first: Token(first), last: Token(last) };
+        assert_eq!([2, 3, 5, 6].map(|token| range(3, 5).contains(Token(token))), [false, true, true, false]);
+        for (other, common) in [(range(0, 2), None), (range(0, 3), Some(range(3, 3))), (range(4, 9), Some(range(4, 5)))]
+        {
+            assert_eq!([range(3, 5).intersection(&other), other.intersection(&range(3, 5))], [common; 2]);
+        }
+    }
 }

@@ -1,5 +1,7 @@
 //! Clusters grow, lose nodes and calm down.
 
+mod groups;
+
 use super::{ClusterView, Move, moves};
 use crate::{
     step::tests::{cluster, create, done, node, refused, spec},

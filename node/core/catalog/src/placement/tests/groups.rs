@@ -1,0 +1,267 @@
+//! What is decided for one group, in each state of its members and their nodes.
+//!
+//! Nodes are written as a letter each: `+` answers, `-` does not, `l` is leaving, `g` is given up, `G` is given up and answers. Members are
+//! written as `1v 2l 3v!`: node, voter or learner, and whether the replica is lost.
+
+use super::*;
+use crate::decommission::{groups_count, is_leaving};
+use std::sync::Arc;
+
+const GROUP: PartitionId = PartitionId(1);
+
+fn members(catalog: &mut Catalog, text: &str) -> Vec<Member> {
+    let member = |word: &str| {
+        catalog.last_ids.replica.0 += 1;
+        let replica = catalog.last_ids.replica;
+        catalog.lost_replicas.extend(word.ends_with('!').then_some(replica));
+        let role = if word.contains('v') { Role::Voter } else { Role::Learner };
+        Member { replica, node: NodeId(word[..1].parse().expect("a node")), role }
+    };
+    text.split(' ').map(member).collect()
+}
+
+/// A cluster with those nodes, and those members of the catalog's own group and of a table's.
+fn given(nodes: &str, of_catalog: &str, of_group: &str) -> (Catalog, ClusterView) {
+    let mut catalog = cluster(1);
+    done(&mut catalog, create(spec("t")));
+    for number in 2..=nodes.len() as u64 {
+        done(&mut catalog, Change::AddNode { node: node(number, 1), token: None });
+    }
+    for (id, text) in [(PartitionId::CATALOG, of_catalog), (GROUP, of_group)] {
+        let members = members(&mut catalog, text);
+        catalog.partitions.entry(id).and_modify(|partition| Arc::make_mut(partition).members = members);
+    }
+    catalog.derive();
+    let those = |letters: &str| {
+        (1..).zip(nodes.chars()).filter(|(_, letter)| letters.contains(*letter)).map(|(id, _)| NodeId(id)).collect()
+    };
+    catalog.leaving = those("l");
+    (catalog, ClusterView { alive: those("+lG"), given_up: those("gG"), ..ClusterView::default() })
+}
+
+/// Plans to keep the first so many members of the group, and to add voters.
+fn plan(catalog: &mut Catalog, kept: usize, add: &[u64]) -> Vec<Member> {
+    let keep = catalog.partitions[&GROUP].members[..kept].to_vec();
+    let add = add.iter().map(|node| (NodeId(*node), Role::Voter)).collect();
+    done(catalog, Change::PlanMembers(MembershipProposal { partition: GROUP, epoch: 1, keep, add }));
+    catalog.plans[&GROUP].members.clone()
+}
+
+/// The members that are proposed for a partition, new ones with a `+`.
+fn proposed(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Option<String> {
+    let proposal = moves(catalog, view, 9).into_iter().find_map(|planned| match planned {
+        Move::Members(proposal) if proposal.partition == partition => Some(proposal),
+        _ => None,
+    })?;
+    let kept = proposal.keep.iter().map(|member| (member.node, member.role, ""));
+    let all = kept.chain(proposal.add.iter().map(|(node, role)| (*node, *role, "+")));
+    let mut words: Vec<_> =
+        all.map(|(node, role, new)| format!("{node}{}{new}", if role == Role::Voter { 'v' } else { 'l' })).collect();
+    words.sort();
+    Some(words.join(" "))
+}
+
+#[test]
+fn a_group_gets_the_members_that_its_nodes_allow() {
+    for (nodes, of_catalog, of_group, expected) in [
+        ("+++", "1v", "1v", Some("1v 2v+ 3v+")),
+        ("++-", "1v", "1v", Some("1v 2l+")),
+        ("++-", "1v 2v 3v", "1v 2l", None),
+        ("+++", "1v", "1v 2l", Some("1v 2v 3v+")),
+        ("++", "1v", "1v 2l!", Some("1v 2l+")),
+        // A voter goes only if the group is then as large as it can be, and has a living majority.
+        ("++g+", "1v", "1v 2v 3v", Some("1v 2v 4v+")),
+        ("++gG+", "1v", "1v 2v 3v", Some("1v 2v 5v+")),
+        ("++g-", "1v", "1v 2v 3v", None),
+        ("++-", "1v", "1v 2v 3v!", None),
+        ("+++", "1v", "1v 2v! 3v!", None),
+        ("++l", "1v", "1v 2v 3v", Some("1v 2v")),
+        ("+-l", "1v", "1v 2v 3v", None),
+        ("+-l+", "1v", "1v 2v 3v", Some("1v 2v 4v+")),
+        ("+l+", "1v", "1v 2v", Some("1v 3v+")),
+        ("-++++", "2v", "1v 2v 3v 4v", Some("2v 3v 4v")),
+        // A voter that can lead the change stays for it.
+        ("lll+++", "1v", "1v 2v 3v", Some("1v 4v+ 5v+ 6v+")),
+        ("gll+++", "2v", "1v 2v 3v", Some("2v 4v+ 5v+ 6v+")),
+        ("lll+++", "1v", "1v! 2v 3v", Some("2v 4v+ 5v+ 6v+")),
+        ("l+", "1v", "1v 2l", Some("1v 2v")),
+        // Two nodes both vote only in a cluster that had more.
+        ("++", "1v 2l", "1v 2l", None),
+        ("++", "1v 2l", "1v 2v", None),
+        ("++", "1v 2v", "1v 2l", Some("1v 2v")),
+        ("++", "1v 2v", "1v", Some("1v 2v+")),
+        ("+-", "1v 2v", "1v 2l", None),
+    ] {
+        let (catalog, view) = given(nodes, of_catalog, of_group);
+        assert_eq!(proposed(&catalog, &view, GROUP).as_deref(), expected, "{nodes}, {of_catalog}, {of_group}");
+    }
+    let (catalog, view) = given("++++g-", "1v 2v 3v 4v 5v", "1v");
+    assert_eq!(proposed(&catalog, &view, PartitionId::CATALOG).as_deref(), Some("1v 2v 3v 4v"), "three are enough");
+}
+
+#[test]
+fn nothing_is_moved_of_what_is_being_deleted() {
+    let (mut catalog, view) = (cluster(1), view(1..=2));
+    let (name, hash) = ("i".to_owned(), vec![spec("t").key.hash]);
+    let (range, vector, projection, capacity) = (Vec::new(), None, IndexProjection::All, CapacityUpdate::default());
+    let index = GlobalIndexSpec { name: name.clone(), hash, range, vector, projection, capacity };
+    let Outcome::Table(table) = done(&mut catalog, create(TableSpec { global_indexes: vec![index], ..spec("t") }))
+    else {
+        panic!("a table")
+    };
+    done(&mut catalog, Change::TableReady { id: table.id, version: 1 });
+    done(&mut catalog, Change::AddNode { node: node(2, 1), token: None });
+    let update = Box::new(TableUpdate { indexes: vec![IndexUpdate::Delete { name }], ..TableUpdate::default() });
+    for (change, expected) in [
+        (Change::UpdateTable { name: "t".into(), update, partitions: None, avoid: Vec::new() }, [true, false]),
+        (Change::DeleteTable { name: "t".into() }, [false, false]),
+    ] {
+        let mut catalog = catalog.clone();
+        done(&mut catalog, change);
+        assert_eq!([1, 2].map(|id| proposed(&catalog, &view, PartitionId(id)).is_some()), expected);
+    }
+}
+
+#[test]
+fn a_node_leaves_only_if_its_groups_have_a_majority_with_and_without_it() {
+    for (nodes, of_group, node, may) in [
+        ("+-+", "1v 2v 3l", 3, true),
+        ("+-", "1v 2v", 2, false),
+        ("+++", "1v 2v! 3v", 3, false),
+        ("++++-", "1v 2v 3v 4v 5v", 2, true),
+        ("l+l+-", "1v 2v 3v 4v 5v", 2, false),
+        ("++", "1v 2l", 1, true),
+        ("+-", "1v 2l", 1, false),
+    ] {
+        let (catalog, ClusterView { alive, .. }) = given(nodes, "1v", of_group);
+        let checked = Decommission { node: NodeId(node), alive }.check(&catalog);
+        assert_eq!(checked.is_ok(), may, "node {node} of {nodes}, {of_group}: {checked:?}");
+    }
+}
+
+#[test]
+fn a_node_that_a_plan_names_is_needed_until_the_plan_ends() {
+    let (mut catalog, _) = given("+++", "1v", "1v");
+    let former = catalog.partitions[&GROUP].members.clone();
+    plan(&mut catalog, 1, &[2, 3]);
+    assert!(matches!(refused(&mut catalog, decommission(3, [1, 3])), CatalogRefusal::NoMajorityLeft { .. }));
+    for node in [2, 3] {
+        assert_eq!(done(&mut catalog, decommission(node, 1..=3)), Outcome::Done);
+    }
+    assert_eq!([1, 2].map(|node| groups_count(&catalog, NodeId(node))), [2, 1]);
+    done(&mut catalog, Change::ReversePlan { partition: GROUP, epoch: 1 });
+    assert_eq!(joined(&catalog), [1, 2, 3]);
+    done(&mut catalog, Change::MembersChanged { partition: GROUP, epoch: 3, members: former });
+    assert_eq!(joined(&catalog), [1]);
+}
+
+#[test]
+fn a_node_that_dies_while_it_leaves_is_removed_at_once() {
+    let mut catalog = three();
+    assert_eq!(refused(&mut catalog, decommission(9, 1..=3)), CatalogRefusal::NoSuchNode(NodeId(9)));
+    for (alive, outcome, leaves) in [
+        (3, Outcome::Done, true),
+        (3, Outcome::Unchanged, true),
+        (2, Outcome::Done, false),
+        (3, Outcome::Unchanged, false),
+    ] {
+        assert_eq!(done(&mut catalog, decommission(3, 1..=alive)), outcome);
+        assert_eq!((is_leaving(&catalog, NodeId(3)), joined(&catalog).contains(&3)), (leaves, leaves));
+    }
+}
+
+#[test]
+fn a_plan_names_only_members_that_are_and_nodes_that_have_joined() {
+    let (mut catalog, _) = given("++++", "1v", "1v 2l");
+    let alone = CatalogRefusal::OnlyVoter { node: FIRST_NODE, partition: GROUP };
+    assert_eq!(refused(&mut given("++", "1v 2v", "1v 2l").0, Change::RemoveNode { id: FIRST_NODE }), alone);
+    done(&mut catalog, Change::RemoveNode { id: NodeId(4) });
+    let [voter, learner] = catalog.partitions[&GROUP].members[..] else { panic!("two members") };
+    let propose = |epoch, keep: &[Member], add: &[u64]| {
+        let add = add.iter().map(|node| (NodeId(*node), Role::Voter)).collect();
+        Change::PlanMembers(MembershipProposal { partition: GROUP, epoch, keep: keep.to_vec(), add })
+    };
+    let moved = Member { node: NodeId(3), ..learner };
+    for change in [propose(1, &[voter, moved], &[]), propose(1, &[voter], &[3, 4]), propose(1, &[voter], &[3, 3])] {
+        assert_eq!(refused(&mut catalog, change), CatalogRefusal::BadPlan(GROUP));
+    }
+    done(&mut catalog, propose(1, &[learner], &[3]));
+}
+
+#[test]
+fn a_node_finds_its_replica_among_members_and_plan_unless_it_is_lost() {
+    let (mut catalog, view) = given("+++++", "1v", "1v 2v 3v!");
+    let former = catalog.partitions[&GROUP].members.clone();
+    assert_eq!(catalog.member_on(GROUP, NodeId(3)), None);
+    let planned = plan(&mut catalog, 1, &[3, 4]);
+    assert_eq!(proposed(&catalog, &view, GROUP), None, "a group has one plan at a time");
+    let found = [1, 2, 3, 4, 5].map(|node| catalog.member_on(GROUP, NodeId(node)));
+    assert_eq!(found, [Some(former[0]), Some(former[1]), Some(planned[1]), Some(planned[2]), None]);
+    for replica in [former[2].replica, ReplicaId(99)] {
+        assert_eq!(done(&mut catalog, Change::ReplicaLost { replica }), Outcome::Unchanged);
+    }
+}
+
+#[test]
+fn a_plan_is_reversed_by_what_its_new_and_its_staying_members_can_do() {
+    for (nodes, of_group, kept, add, age_s, is_reversed) in [
+        ("++-+", "1v 2v 3v", 3, &[4][..], 30, false),
+        ("+++-+", "1v 2v 3v", 1, &[4, 5], 30, true),
+        ("+-+", "1v 2v 3v", 2, &[], 0, true),
+        ("++-", "1v 2v 3v!", 2, &[3], 30, true),
+    ] {
+        let (mut catalog, mut view) = given(nodes, "1v", of_group);
+        plan(&mut catalog, kept, add);
+        let reverse = Move::Reverse { partition: GROUP };
+        assert!(!moves(&catalog, &view, 2).contains(&reverse), "its age is not known");
+        view.plan_ages.insert(GROUP, Duration::from_secs(age_s));
+        let moves = moves(&catalog, &view, 2);
+        assert_eq!(moves.contains(&reverse), is_reversed, "{nodes}, {of_group}");
+        assert_eq!(moves.len(), 1 + usize::from(is_reversed), "a reversal leaves room for the catalog's own group");
+    }
+}
+
+#[test]
+fn leadership_goes_only_to_a_sound_voter_of_a_group_that_stays_as_it_is() {
+    // The catalog's own group has the first node as its only voter, so it stays there.
+    let to = |(catalog, view): &(Catalog, ClusterView), moves_max| {
+        let leaders = [(PartitionId::CATALOG, FIRST_NODE), (GROUP, FIRST_NODE)].into();
+        moves(catalog, &ClusterView { leaders, ..view.clone() }, moves_max).into_iter().find_map(|step| match step {
+            Move::Leader { to, .. } => Some(to.0),
+            _ => None,
+        })
+    };
+    for (nodes, of_group, moves_max, expected) in [
+        ("+++", "1v 2v 3v", 1, Some(2)),
+        ("+++", "1v 2l 3v", 1, Some(3)),
+        ("+++", "1v 2v! 3v", 1, Some(3)),
+        ("+l++", "1v 2v 3v", 1, Some(3)),
+        // Now there is room to change its members.
+        ("+++", "1v 2v! 3v", 2, None),
+    ] {
+        assert_eq!(to(&given(nodes, "1v", of_group), moves_max), expected, "{nodes}, {of_group}");
+    }
+    let mut cluster = given("+++", "1v", "1v 2v 3v");
+    cluster.1.impaired.insert(NodeId(2));
+    assert_eq!(to(&cluster, 1), Some(3));
+    plan(&mut cluster.0, 3, &[]);
+    assert_eq!(to(&cluster, 1), None);
+}
+
+#[test]
+fn a_new_partition_is_placed_by_what_nodes_will_hold() {
+    let placed = |mut catalog: Catalog, avoid: &[u64]| {
+        let (table, avoid) = (Box::new(spec("u")), avoid.iter().copied().map(NodeId).collect());
+        done(&mut catalog, Change::CreateTable { table, partitions: Some(1), tables_max: None, avoid });
+        shown(&catalog, 2)
+    };
+    let (mut catalog, _) = given("+++++", "1v", "1v 4v 5v");
+    plan(&mut catalog, 1, &[2]);
+    assert_eq!(placed(catalog.clone(), &[]), "3v 4v 5v");
+    assert_eq!(placed(catalog, &[1, 2, 3]), "3v 4v 5v", "too few others answer");
+    // Of two nodes, the one that the catalog needs anyway has the voter.
+    for (format, expected) in [(3, "1l 2v"), (4, "2v")] {
+        assert_eq!(placed(Catalog { format, ..given("++", "1l 2v", "2v").0 }, &[]), expected);
+    }
+    assert_eq!(placed(Catalog { format: 3, ..given("l++", "1v", "1v").0 }, &[2]), "2l 3v");
+}
