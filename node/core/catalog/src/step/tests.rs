@@ -3,10 +3,14 @@
 mod access_keys;
 mod authority;
 mod capacity;
+mod changes;
+mod deletion;
+mod descriptions;
 mod functions;
 mod global_indexes;
 mod global_tables;
 mod insights;
+mod invariants;
 mod mappings;
 mod nodes;
 mod recovery;
@@ -66,23 +70,35 @@ pub(crate) fn cluster(nodes_count: u64) -> Catalog {
     catalog
 }
 
-pub(crate) fn done(catalog: &mut Catalog, change: Change) -> Outcome {
+/// Makes a change at that time, and checks what holds for every change.
+pub(crate) fn step(catalog: &mut Catalog, now_ms: u64, change: Change) -> Result<Outcome, CatalogRefusal> {
     let before = catalog.clone();
-    let outcome = catalog.step(change, &Stamp { now_ms: 1_000 }).expect("the change is made");
-    // Nodes hear of nothing else.
-    assert!(outcome != Outcome::Unchanged || *catalog == before, "something has changed");
-    // A node that has followed every change must know what one knows that has just read the catalog.
-    let mut read = catalog.clone();
-    read.derive();
-    assert!(read == *catalog, "what is derived has not followed");
+    let outcome = catalog.step(change, &Stamp { now_ms });
+    match outcome {
+        Err(_) | Ok(Outcome::Unchanged) => assert_eq!(*catalog, before, "nodes hear of no change: {outcome:?}"),
+        Ok(_) => invariants::check(&before, catalog),
+    }
     outcome
 }
 
+pub(crate) fn done(catalog: &mut Catalog, change: Change) -> Outcome {
+    step(catalog, 1_000, change).expect("the change is made")
+}
+
 pub(crate) fn refused(catalog: &mut Catalog, change: Change) -> CatalogRefusal {
-    let before = catalog.clone();
-    let refusal = catalog.step(change, &Stamp { now_ms: 1_000 }).expect_err("the change is refused");
-    assert_eq!(*catalog, before, "a refusal changes nothing");
-    refusal
+    step(catalog, 1_000, change).expect_err("the change is refused")
+}
+
+/// Without checks, for the many changes that only lead up to a limit.
+fn fill_up(catalog: &mut Catalog, changes: impl IntoIterator<Item = Change>) {
+    for change in changes {
+        catalog.step(change, &Stamp { now_ms: 1_000 }).expect("there is room");
+    }
+}
+
+/// Makes so many tables, which stay CREATING.
+fn make_busy(catalog: &mut Catalog, count: usize) {
+    fill_up(catalog, (0..count).map(|number| create(spec(&format!("t{number:04}")))));
 }
 
 fn make(catalog: &mut Catalog, table: TableSpec) -> TableId {
@@ -95,6 +111,43 @@ fn make(catalog: &mut Catalog, table: TableSpec) -> TableId {
 fn ready(catalog: &mut Catalog, id: TableId) {
     let version = catalog.table_by_id(id).expect("the table is there").version;
     done(catalog, Change::TableReady { id, version });
+}
+
+/// A cluster of three nodes with that table, ACTIVE.
+fn cluster_with(table: TableSpec) -> (Catalog, TableId) {
+    let mut catalog = cluster(3);
+    let id = make(&mut catalog, table);
+    ready(&mut catalog, id);
+    (catalog, id)
+}
+
+/// The table `t`.
+fn described(catalog: &Catalog) -> TableDescription {
+    TableDescription::clone(catalog.table("t").expect("the table is there"))
+}
+
+/// The default, with what the function sets.
+fn with<T: Default>(set: impl FnOnce(&mut T)) -> T {
+    edited(T::default(), set)
+}
+
+fn edited<T>(mut value: T, edit: impl FnOnce(&mut T)) -> T {
+    edit(&mut value);
+    value
+}
+
+fn update_with(set: impl FnOnce(&mut TableUpdate)) -> Change {
+    update("t", with(set))
+}
+
+fn attribute(name: &str, key_type: KeyType) -> KeyAttribute {
+    KeyAttribute { name: name.into(), key_type }
+}
+
+/// Each partition of a table or index, by the nodes of its members.
+fn placed(catalog: &Catalog, id: TableId) -> Vec<BTreeSet<u64>> {
+    let nodes = |members: &[Member]| members.iter().map(|member| member.node.0).collect();
+    catalog.routing().partitions(id).map(|partition| nodes(&partition.members)).collect()
 }
 
 fn update(name: &str, update: TableUpdate) -> Change {
@@ -199,6 +252,7 @@ fn only_the_report_of_the_last_direction_ends_a_plan() {
             assert_eq!(done(&mut catalog, report(epoch, targets(epoch))), Outcome::Unchanged, "late");
         }
         assert_eq!(done(&mut catalog, report(last, targets(last + 1))), Outcome::Unchanged, "the other way");
+        assert_eq!(done(&mut catalog, report(last + 2, targets(last))), Outcome::Unchanged, "nobody planned it");
         assert_eq!(done(&mut catalog, report(last, targets(last))), Outcome::Done);
         let ended = catalog.partition(partition).expect("it stays");
         assert_eq!((&ended.members, ended.epoch, catalog.plan(partition)), (&targets(last), last + 1, None));
@@ -316,29 +370,6 @@ fn changes() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// Each table's partitions hold every token once, and routing finds them.
-fn check_coverage(catalog: &Catalog) {
-    for table in catalog.tables() {
-        let mut next = 0u128;
-        for partition in catalog.routing().partitions(table.id) {
-            assert_eq!(u128::from(partition.tokens.first.0), next, "a gap or an overlap");
-            next = u128::from(partition.tokens.last.0) + 1;
-            for token in [partition.tokens.first, partition.tokens.last] {
-                assert_eq!(
-                    catalog.routing().partition(table.id, token),
-                    catalog.partition(partition.id).as_ref().copied()
-                );
-            }
-        }
-        assert_eq!(next, 1 << 64, "every token of {}", table.name);
-    }
-    assert_eq!(catalog.routing().partition(TableId(1_000), Token(5)), None);
-    assert!(
-        catalog.insights.keys().all(|table| catalog.tables.contains_key(table)),
-        "insights of a table that is gone"
-    );
-}
-
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
@@ -346,35 +377,15 @@ proptest! {
     fn random_changes_keep_what_is_promised(changes in proptest::collection::vec(changes(), 1..60)) {
         let mut catalog = cluster(1);
         let mut other = Catalog::decode(&catalog.encode()).expect("just encoded");
-        let mut seen: BTreeMap<TableId, String> = BTreeMap::new();
-        let mut partitions: BTreeMap<PartitionId, TableId> = BTreeMap::new();
-        let mut replicas: BTreeSet<ReplicaId> = BTreeSet::new();
         for (number, mut change) in changes.into_iter().enumerate() {
             if let Change::TableReady { id, version } = &mut change {
                 *version = catalog.table_by_id(*id).map_or(*version, |table| table.version);
             }
             let at = Stamp { now_ms: number as u64 };
-            let is_report = matches!(change, Change::MembersChanged { .. });
-            let before = catalog.clone();
             let (decoded, stamp) = decode_change(&encode_change(&change, &at)).expect("just encoded");
-            let outcome = catalog.step(change, &at);
+            let outcome = step(&mut catalog, at.now_ms, change);
             prop_assert_eq!(&outcome, &other.step(decoded, &stamp));
             prop_assert_eq!(catalog.encode(), other.encode());
-            if outcome.is_err() || outcome == Ok(Outcome::Unchanged) {
-                prop_assert_eq!(&before, &catalog);
-            }
-            for table in catalog.tables() {
-                if let Some(name) = seen.insert(table.id, table.name.clone()) {
-                    prop_assert_eq!(&name, &table.name, "an id used again");
-                }
-            }
-            for partition in catalog.partitions().filter(|partition| before.partition(partition.id).is_none()) {
-                prop_assert!(partitions.insert(partition.id, partition.table).is_none(), "an id used again");
-                for member in partition.members.iter().filter(|_| !is_report) {
-                    prop_assert!(replicas.insert(member.replica), "an id used again");
-                }
-            }
-            check_coverage(&catalog);
         }
         prop_assert_eq!(Catalog::decode(&catalog.encode()).expect("just encoded"), catalog);
     }

@@ -16,7 +16,7 @@ fn provisioned_table(read_units: u64) -> Catalog {
 }
 
 fn change_at(catalog: &mut Catalog, change: TableUpdate, now_ms: u64) -> Result<(), String> {
-    let outcome = catalog.step(update("t", change), &Stamp { now_ms });
+    let outcome = step(catalog, now_ms, update("t", change));
     let id = catalog.table("t").expect("there").id;
     ready(catalog, id);
     outcome.map(|_| ()).map_err(|refusal| match refusal {
@@ -97,6 +97,10 @@ fn a_table_becomes_on_demand_four_times_in_a_rolling_day() {
     assert_eq!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + DAY_MS), Ok(()));
     assert_eq!(change_at(&mut catalog, provisioned(), MIDNIGHT_MS + DAY_MS), Ok(()), "the other way at any time");
     assert!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + DAY_MS).is_err());
+    let other =
+        make(&mut catalog, TableSpec { billing: BillingSpec::Provisioned { throughput: units(1, 1) }, ..spec("u") });
+    ready(&mut catalog, other);
+    step(&mut catalog, MIDNIGHT_MS + DAY_MS, update("u", on_demand())).expect("each table has its own count");
     assert!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + DAY_MS + HOUR_MS).is_ok());
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::IndexStatus::{Active, Backfilling, Creating, Deleting, Updating};
 
-fn index(name: &str, attribute: &str, key_type: KeyType) -> GlobalIndexSpec {
+pub(super) fn index(name: &str, attribute: &str, key_type: KeyType) -> GlobalIndexSpec {
     GlobalIndexSpec {
         name: name.into(),
         hash: vec![KeyAttribute { name: attribute.into(), key_type }],
@@ -14,11 +14,11 @@ fn index(name: &str, attribute: &str, key_type: KeyType) -> GlobalIndexSpec {
     }
 }
 
-fn change(index: IndexUpdate) -> Change {
+pub(super) fn change(index: IndexUpdate) -> Change {
     update("t", TableUpdate { indexes: vec![index], ..TableUpdate::default() })
 }
 
-fn add(name: &str) -> Change {
+pub(super) fn add(name: &str) -> Change {
     change(IndexUpdate::Create(index(name, name, KeyType::String)))
 }
 
@@ -213,4 +213,91 @@ fn one_update_changes_indexes_or_the_stream_or_capacity() {
         let outcome = catalog.step(update("t", all), &Stamp { now_ms: 1_000 });
         assert_eq!(outcome.is_ok(), asked.count_ones() == 1, "{asked:03b}: {outcome:?}");
     }
+}
+
+#[test]
+fn an_index_is_placed_as_its_request_says() {
+    let (mut catalog, avoid) = (cluster(4), vec![NodeId(2)]);
+    let table = Box::new(TableSpec { global_indexes: vec![index("a", "a", KeyType::String)], ..spec("t") });
+    done(&mut catalog, Change::CreateTable { table, partitions: Some(2), tables_max: None, avoid: avoid.clone() });
+    ready(&mut catalog, TableId(1));
+    let warm = edited(index("b", "b", KeyType::String), |index| index.capacity.warm_write_units = Some(7_000));
+    let update = Box::new(TableUpdate { indexes: vec![IndexUpdate::Create(warm)], ..TableUpdate::default() });
+    for (partitions, count) in [(None, 7), (Some(3), 3)] {
+        let (mut catalog, update, avoid) = (catalog.clone(), update.clone(), avoid.clone());
+        done(&mut catalog, Change::UpdateTable { name: "t".into(), update, partitions, avoid });
+        let expected = [2, count].map(|count| vec![BTreeSet::from([1, 3, 4]); count]);
+        assert_eq!(["a", "b"].map(|name| placed(&catalog, id(&catalog, name))), expected);
+    }
+}
+
+#[test]
+fn a_new_index_must_agree_with_all_keys_and_names_of_its_table() {
+    let (mut catalog, _) = cluster_with(descriptions::rich());
+    for name in ["l", "g", "v"] {
+        assert!(refused(&mut catalog, add(name)).to_string().contains("Duplicate index name"), "{name}");
+    }
+    for known in described(&catalog).defined_attributes() {
+        for key_type in [KeyType::String, KeyType::Number] {
+            let (own, mut vector) = (attribute(&known.name, key_type), vector_indexes::index("n", "other", 3));
+            vector.vector.as_mut().expect("it is one").filters = vec![own.clone()];
+            let ranged = GlobalIndexSpec { range: vec![own], ..index("n", "n", KeyType::String) };
+            for new in [index("n", &known.name, key_type), ranged, vector] {
+                let outcome = step(&mut catalog.clone(), 1_000, change(IndexUpdate::Create(new)));
+                assert_eq!(outcome.is_ok(), key_type == known.key_type, "{known:?}: {outcome:?}");
+            }
+        }
+    }
+    let hot = edited(index("n", "n", KeyType::String), |index| index.capacity.warm_read_units = Some(40_001));
+    assert!(matches!(refused(&mut catalog, change(IndexUpdate::Create(hot))), CatalogRefusal::LimitExceeded(_)));
+}
+
+#[test]
+fn limits_count_secondary_indexes_together_and_vector_indexes_apart() {
+    let include = |count| IndexProjection::Include((0..count).map(|number| format!("n{number}")).collect());
+    for (of_local, is_taken) in [(20, true), (21, false)] {
+        let mut table = descriptions::rich();
+        table.local_indexes[1].projection = include(of_local);
+        table.global_indexes.extend((1..GLOBAL_INDEXES_MAX).map(|n| index(&format!("i{n}"), "g", KeyType::String)));
+        table.global_indexes.push(vector_indexes::index("w", "other", 4));
+        table.global_indexes.iter_mut().for_each(|index| index.projection = include(4));
+        assert_eq!(step(&mut cluster(1), 1_000, create(table)).is_ok(), is_taken);
+    }
+}
+
+#[test]
+fn each_index_gets_its_own_units_when_its_table_becomes_provisioned() {
+    let indexes = ["a", "b"].map(|name| index(name, name, KeyType::String));
+    let (mut catalog, _) = cluster_with(TableSpec { global_indexes: indexes.into(), ..spec("t") });
+    let provision = |indexes: &[(&str, u64)]| {
+        let of = |&(name, read)| descriptions::of_index(name, |ask| ask.throughput = Some(units(read, 1)));
+        let (billing_mode, throughput) = (Some(BillingMode::Provisioned), Some(units(5, 5)));
+        let indexes = indexes.iter().map(of).collect();
+        update("t", TableUpdate { billing_mode, throughput, indexes, ..TableUpdate::default() })
+    };
+    assert!(refused(&mut catalog, provision(&[("a", 7)])).to_string().ends_with("specified for index: b"));
+    done(&mut catalog, provision(&[("b", 13_000), ("a", 7)]));
+    for (index, (read, warm)) in described(&catalog).global_indexes.into_iter().zip([(7, 12_000), (13_000, 13_000)]) {
+        let billing = crate::step::table_update::provisioned(units(read, 1));
+        assert_eq!((index.billing, index.warm_throughput), (billing, units(warm, 4_000)));
+    }
+}
+
+#[test]
+fn an_index_that_is_filled_stays_so_whatever_else_changes() {
+    let warm = |name| change(descriptions::of_index(name, |ask| ask.warm_read_units = Some(13_000)));
+    let (mut catalog, table) = indexed();
+    for change in [add("b"), warm("b"), warm("a")] {
+        done(&mut catalog, change);
+        ready(&mut catalog, table);
+    }
+    let other = id(&catalog, "a");
+    assert_eq!(done(&mut catalog, Change::IndexBackfilled { table, index: other }), Outcome::Unchanged);
+    assert_eq!(statuses(&catalog), [("a".into(), Active), ("b".into(), Backfilling)]);
+    done(&mut catalog, drop("b"));
+    ready(&mut catalog, table);
+    assert_eq!(refused(&mut catalog, warm("b")), CatalogRefusal::NoSuchIndex("b".into()));
+    assert!(matches!(refused(&mut catalog, add("c")), CatalogRefusal::LimitExceeded(_)));
+    let delete = Change::DeleteTable { name: "t".into() };
+    assert!(matches!(refused(&mut catalog, delete), CatalogRefusal::TableBusy { .. }));
 }

@@ -1,5 +1,6 @@
 //! Replicas in other regions: clusters that tell each other what they know, in any order, come to know the same.
 
+mod replicas;
 mod settings;
 
 use super::*;
@@ -81,8 +82,12 @@ fn status(catalog: &Catalog, of: RegionId) -> Option<ReplicaStatus> {
 
 /// Two regions, the second with a replica that has everything.
 fn two_regions() -> (Catalog, Catalog) {
-    let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
-    make(&mut home, spec("t"));
+    two_regions_with(spec("t"))
+}
+
+fn two_regions_with(table: TableSpec) -> (Catalog, Catalog) {
+    let (mut home, mut away) = (region("home", &["away", "east"]), region("away", &["home", "east"]));
+    make(&mut home, table);
     settle(&mut home);
     done(&mut home, asked(create_it(), "away"));
     settle(&mut home);
@@ -100,6 +105,8 @@ fn fill(home: &mut Catalog, away: &mut Catalog) {
     // The first time it gets its stream.
     assert_eq!(done(away, told(known.clone(), &description)), Outcome::Done);
     assert_eq!(served_table(away, "t").map(|table| table.status), Some(TableStatus::Creating));
+    done(away, told(known.clone(), &description));
+    assert!(is_being_filled(away, table_id(away)), "not all partitions have the stream");
     settle(away);
     done(away, told(known, &description));
     assert!(away.table("t").is_some_and(|table| table.stream().is_some()));
@@ -453,46 +460,4 @@ fn requests_that_cannot_be_are_refused() {
     let mut old = cluster(1);
     make(&mut old, spec("t"));
     assert!(refused(&mut old, asked(create_it(), "away")).to_string().contains("an older release"));
-}
-
-fn global_tables() -> impl Strategy<Value = GlobalTable> {
-    let status = prop_oneof![
-        Just(ReplicaStatus::Creating),
-        Just(ReplicaStatus::Active),
-        any::<bool>().prop_map(|here| ReplicaStatus::Deleting { here }),
-        Just(ReplicaStatus::Gone),
-        "[ab]".prop_map(ReplicaStatus::Failed),
-    ];
-    let replica = (0u32..4, 1u64..4, status);
-    proptest::collection::vec(replica, 0..6).prop_map(|replicas| {
-        let replica = |(region, version, status)| {
-            (RegionId(region), TableReplica { version, ..TableReplica::new(format!("r{region}"), status) })
-        };
-        let replicas = replicas.into_iter().map(replica).collect();
-        GlobalTable { group: GROUP, replicas, settings: SharedSettings::default(), lost: BTreeSet::new() }
-    })
-}
-
-fn merged(one: &GlobalTable, other: &GlobalTable) -> GlobalTable {
-    let mut merged = one.clone();
-    merged.merge(other);
-    merged
-}
-
-proptest! {
-    #[test]
-    fn regions_agree_in_whatever_order_they_hear_of_each_other(
-        a in global_tables(),
-        b in global_tables(),
-        c in global_tables(),
-    ) {
-        prop_assert_eq!(merged(&a, &b), merged(&b, &a));
-        prop_assert_eq!(merged(&merged(&a, &b), &c), merged(&a, &merged(&b, &c)));
-        prop_assert_eq!(merged(&merged(&a, &b), &b), merged(&a, &b));
-        let statuses = |table: &GlobalTable| -> Vec<_> {
-            table.replicas.values().map(|replica| (replica.version, std::mem::discriminant(&replica.status))).collect()
-        };
-        let both = merged(&a, &b);
-        prop_assert_eq!(both.version() > a.version(), statuses(&both) != statuses(&a), "the version grows with every change");
-    }
 }

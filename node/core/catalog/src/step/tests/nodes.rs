@@ -97,9 +97,7 @@ fn join_tokens_are_bounded_and_make_room_when_they_expire() {
         hash[..8].copy_from_slice(&number.to_be_bytes());
         Change::AddJoinToken { token: JoinTokenHash(hash), expires_ms: 2_000, nodes_max: None }
     };
-    for number in 0..JOIN_TOKENS_MAX {
-        done(&mut catalog, add(number));
-    }
+    fill_up(&mut catalog, (0..JOIN_TOKENS_MAX).map(add));
     let full = CatalogRefusal::JoinTokensMax { max: JOIN_TOKENS_MAX };
     assert_eq!(refused(&mut catalog, add(JOIN_TOKENS_MAX)), full);
     assert_eq!(catalog.step(add(JOIN_TOKENS_MAX), &Stamp { now_ms: 2_000 }), Ok(Outcome::Done));
@@ -121,4 +119,48 @@ fn the_format_is_the_newest_that_all_nodes_read_and_never_falls() {
     assert_eq!(refused(&mut catalog, update(2, 11, 1)), old);
     assert_eq!(refused(&mut catalog, Change::AddNode { node: starting(3, 0, 1), token: None }), old);
     assert_eq!(Catalog::decode(&catalog.encode()).map(|catalog| catalog.format()), Ok(2));
+}
+
+#[test]
+fn a_node_that_asks_again_is_checked_and_described_anew() {
+    let mut catalog = cluster(2);
+    let [spent, fresh] = [1, 2].map(|byte| JoinTokenHash([byte; 32]));
+    let join = |number, starts, token| Change::AddNode { node: node(number, starts), token: Some(token) };
+    for token in [spent, fresh] {
+        done(&mut catalog, Change::AddJoinToken { token, expires_ms: 2_000, nodes_max: Some(1) });
+    }
+    step(&mut catalog, 1_500, join(3, 1, spent)).expect("there is room");
+    assert_eq!(refused(&mut catalog, join(2, 2, spent)), CatalogRefusal::BadJoinToken, "it was another node's");
+    assert_eq!(step(&mut catalog, 2_000, join(3, 2, spent)), Err(CatalogRefusal::BadJoinToken));
+    assert_eq!(done(&mut catalog, join(3, 2, fresh)), Outcome::Node(NodeId(3)));
+    let expected = NodeDescription { id: NodeId(3), info: node(3, 2), state: NodeState::Joined, joined_ms: 1_500 };
+    assert_eq!(catalog.node(NodeId(3)), Some(&expected));
+    assert!(matches!(refused(&mut catalog, join(3, 1, fresh)), CatalogRefusal::DirectorySetBack { .. }));
+    done(&mut catalog, Change::RemoveNode { id: NodeId(3) });
+    assert_eq!(refused(&mut catalog, join(3, 3, fresh)), CatalogRefusal::NoSuchNode(NodeId(3)));
+    done(&mut catalog, Change::RemoveJoinToken { token: spent });
+    assert_eq!(done(&mut catalog, Change::RemoveJoinToken { token: spent }), Outcome::Unchanged);
+    let unused = JoinToken { created_ms: 1_000, expires_ms: 2_000, nodes_max: Some(1), nodes: Vec::new() };
+    assert_eq!(catalog.join_tokens().collect::<Vec<_>>(), [(&fresh, &unused)]);
+}
+
+#[test]
+fn the_format_rises_when_the_last_old_node_goes() {
+    let dead = Change::Decommission(Decommission { node: NodeId(2), alive: [NodeId(1)].into() });
+    for removal in [Change::RemoveNode { id: NodeId(2) }, dead] {
+        let mut catalog = cluster(2);
+        done(&mut catalog, Change::UpdateNode { id: NodeId(1), node: NodeInfo { format: 3, ..node(1, 2) } });
+        done(&mut catalog, removal);
+        assert_eq!(catalog.format(), 3);
+    }
+}
+
+#[test]
+fn nodes_that_ever_joined_are_bounded() {
+    let mut catalog = cluster(1);
+    let removed = NodeDescription { state: NodeState::Removed, ..catalog.nodes[&FIRST_NODE].clone() };
+    catalog.nodes.extend((2..NODES_MAX as u64).map(|number| (NodeId(NODES_MAX as u64 + number), removed.clone())));
+    let join = |number| Change::AddNode { node: node(number, 1), token: None };
+    fill_up(&mut catalog, [join(2), join(2)]);
+    assert_eq!(refused(&mut catalog, join(3)), CatalogRefusal::NodesMax { max: NODES_MAX });
 }

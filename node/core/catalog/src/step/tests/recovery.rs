@@ -94,3 +94,81 @@ fn of_two_nodes_one_that_answers_gets_the_voter_once_nodes_can_leave() {
         assert_eq!(voters.map(|member| member.node).collect::<Vec<_>>(), [NodeId(voter)], "in format {format}");
     }
 }
+
+#[test]
+fn a_survivor_votes_alone_in_an_epoch_that_no_plan_had() {
+    let (mut catalog, partition) = (cluster(3), PartitionId::CATALOG);
+    let first = catalog.partition(partition).expect("the cluster is made").members[0];
+    let plan = |epoch, keep, add| Change::PlanMembers(MembershipProposal { partition, epoch, keep, add });
+    let Outcome::Planned(MembershipPlan { members, .. }) =
+        done(&mut catalog, plan(1, vec![first], vec![(NodeId(2), Role::Learner)]))
+    else {
+        panic!("a plan")
+    };
+    done(&mut catalog, Change::MembersChanged { partition, epoch: 2, members: members.clone() });
+    done(&mut catalog, plan(2, members.clone(), vec![(NodeId(3), Role::Learner)]));
+    done(&mut catalog, Change::ReversePlan { partition, epoch: 2 });
+    done(&mut catalog, Change::Decommission(Decommission { node: NodeId(2), alive: nodes([1, 2, 3]) }));
+    done(&mut catalog, Change::ReplicaLost { replica: first.replica });
+
+    let groups = [(partition, Some(Survivor { member: members[1], written_ms: 0 })), (PartitionId(99), None)].into();
+    done(&mut catalog, Change::Recover(Box::new(Recover { lost: nodes([1]), groups, known_revision: 0 })));
+    let group = catalog.partition(partition).expect("it stays");
+    let alone = [Member { role: Role::Voter, ..members[1] }];
+    assert_eq!((group.epoch, &group.members[..], catalog.plan(partition)), (4, &alone[..], None));
+    assert!(!decommission::is_leaving(&catalog, NodeId(2)), "every survivor is needed");
+    assert!(recoveries(&catalog)[0].of_catalog && recoveries(&catalog)[0].losses.is_empty());
+}
+
+#[test]
+fn each_table_has_its_own_loss() {
+    let (mut catalog, table) = cluster_with(descriptions::rich());
+    let (new, spared) = (make(&mut catalog, spec("new")), make(&mut catalog, spec("spared")));
+    ready(&mut catalog, spared);
+    let (replicas, settings, lost) = Default::default();
+    catalog.global_tables.insert(new, Arc::new(GlobalTable { group: 1, replicas, settings, lost }));
+    let [of_index, of_new, of_spared] = [TableId(table.0 + 2), new, spared].map(|id| partitions_of(&catalog, id));
+    done(&mut catalog, Change::ReplicaLost { replica: of_spared[0].members[0].replica });
+    let groups = [(of_index[0].id, None), (of_new[0].id, None), survives(&of_new[1], 5), survives(&of_new[2], 7)];
+    let of_table = Recover { lost: nodes([]), groups: [(PartitionId(1), None)].into(), known_revision: 0 };
+    assert_eq!(of_table.record(&catalog, 0).losses["t"].indexes, ["g".into(), "v".into()].into());
+    done(&mut catalog, recover(groups, 0));
+
+    let of_new = Loss { restarted: 2, written_ms: 5, emptied: 1, indexes: BTreeSet::new(), is_global: true };
+    let of_table = Loss { indexes: ["v".into()].into(), ..Loss::default() };
+    assert_eq!(recoveries(&catalog)[0].losses, [("new".into(), of_new), ("t".into(), of_table)].into());
+    let statuses: Vec<_> = catalog.tables().map(|table| table.status).collect();
+    assert_eq!(statuses, [TableStatus::Updating, TableStatus::Creating, TableStatus::Active]);
+    assert_eq!(placed(&catalog, new)[0], [1].into(), "an empty partition gets no lost node");
+    assert!(catalog.is_lost(of_spared[0].members[0].replica));
+}
+
+#[test]
+fn the_latest_recoveries_are_remembered() {
+    let mut catalog = cluster(3);
+    (0..17).for_each(|now_ms| drop(step(&mut catalog, now_ms, recover([], 0))));
+    assert!(recoveries(&catalog).iter().map(|recovery| recovery.at_ms).eq(1..17));
+}
+
+#[test]
+fn a_node_that_stores_nothing_keeps_no_cluster_alive() {
+    let mut catalog = cluster(1);
+    done(&mut catalog, Change::Accelerator(AcceleratorChange::AddNode { node: node(2, 1), token: None }));
+    let recover = Recover { lost: nodes([1]), groups: BTreeMap::new(), known_revision: 0 };
+    refused(&mut catalog, Change::Recover(Box::new(recover)));
+    let leave = Change::Decommission(Decommission { node: FIRST_NODE, alive: nodes([1, 2]) });
+    assert_eq!(refused(&mut catalog, leave), CatalogRefusal::LastNode(FIRST_NODE));
+    let table = make(&mut catalog, spec("t"));
+    assert_eq!(placed(&catalog, table), [[1].into()]);
+}
+
+#[test]
+fn a_recovery_ends_what_may_have_lost_writes() {
+    let (mut catalog, table) = cluster_with(spec("t"));
+    done(&mut catalog, archive::ArchiveChange::Recovery { table: "t".into(), days: Some(1) }.into());
+    let chain = catalog.archive.last_chain;
+    let Outcome::Job(job) = done(&mut catalog, changes::import("u")) else { panic!("an import") };
+    done(&mut catalog, recover([], 0));
+    assert!(catalog.archive.chain(table, chain).is_none_or(|chain| !chain.is_written()));
+    assert!(catalog.imports.get(job, 1_000).is_some_and(|import| import.failure.is_some()));
+}

@@ -269,3 +269,81 @@ fn a_region_was_linked_only_when_it_is_not_any_more() {
         assert_eq!(["eu-west-1", "ap-south-1"].map(|name| catalog.regions().was_linked(name)), [was_linked, false]);
     }
 }
+
+#[test]
+fn each_part_of_a_region_is_checked_at_its_limit() {
+    let edits: [fn(&mut LinkedRegion, usize); 6] = [
+        |region, over| region.name = "a".repeat(40 + over),
+        |region, over| region.name = "a".repeat(1 - over),
+        |region, over| region.name = ["a-1", "a_1"][over].into(),
+        |region, over| region.id.0 += over as u32,
+        |region, over| region.authority_pem = "a".repeat(4_096 + over),
+        |region, over| region.contacts.push("a".repeat(260 + over)),
+    ];
+    for edit in edits {
+        let [fits, does_not] = [0, 1].map(|over| link(&[edited(region(1, "eu"), |region| edit(region, over))]));
+        done(&mut linkable(), fits);
+        assert!(matches!(refusal(&mut linkable(), does_not), RegionRefusal::Malformed(_)));
+    }
+    assert!(matches!(refusal(&mut linkable(), link(&[region(0, "eu")])), RegionRefusal::SameId(..)), "the own id");
+}
+
+#[test]
+fn a_known_region_only_gains_contacts_and_forgets_the_oldest() {
+    let mut catalog = linkable();
+    let eu = |contacts: std::ops::Range<u8>, linked_ms| LinkedRegion {
+        contacts: contacts.map(|number| number.to_string()).collect(),
+        linked_ms,
+        ..region(1, "eu")
+    };
+    done(&mut catalog, link_by(Introduction::Region, &[eu(3..12, 500)]));
+    assert_eq!(catalog.regions().named("eu"), Some(&eu(3..11, 500)));
+    assert!(!eu(4..6, 900).is_news(&catalog) && eu(2..6, 0).is_news(&catalog));
+    done(&mut catalog, link_by(Introduction::Region, &[eu(1..5, 900)]));
+    assert_eq!(catalog.regions().named("eu"), Some(&eu(1..9, 500)));
+    done(&mut catalog, unlink(&eu(0..0, 0)));
+    // Old news of one region keeps no other one out.
+    done(&mut catalog, link_by(Introduction::Region, &[eu(1..5, 1_000), region(2, "ap")]));
+    assert!(names(&catalog) == ["ap"] && catalog.regions().was_linked("eu"));
+    done(&mut catalog, link(&[region(3, "eu")]));
+    assert!(!catalog.regions().was_linked("eu"), "another cluster has its name");
+}
+
+#[test]
+fn a_token_belongs_to_the_cluster_that_came_with_it() {
+    let (mut catalog, eu, ap) = (linkable(), region(1, "eu"), region(2, "ap"));
+    let tokens = [1, 2, 3].map(|byte| RegionTokenHash([byte; 32]));
+    for token in tokens {
+        let add = RegionChange::AddToken { token, expires_ms: 2_000, with_keys: true };
+        done(&mut catalog, Change::Region(Box::new(add)));
+    }
+    done(&mut catalog, link_by(Introduction::Token(tokens[0]), &[eu.clone(), ap.clone()]));
+    assert_eq!([&eu, &ap].map(|region| region.may_copy_keys(&catalog, 1_000)), [true, false]);
+    assert!(catalog.regions().linked().all(|region| region.linked_ms == 1_000));
+    let again = link_by(Introduction::Token(tokens[1]), std::slice::from_ref(&ap));
+    assert_eq!(done(&mut catalog, again), Outcome::Done, "it is linked already, but the token is used");
+    done(&mut catalog, unlink(&eu));
+    assert_eq!(tokens.map(|token| token.copies_keys(&catalog)), [false, true, true]);
+}
+
+#[test]
+fn authorities_have_nothing_in_common_by_their_line_ends() {
+    let eu = |text| LinkedRegion { authority_pem: format!("{text}\n-----END CERTIFICATE-----\n"), ..region(1, "eu") };
+    let mut catalog = linkable();
+    done(&mut catalog, link(&[eu("one")]));
+    assert_eq!(refusal(&mut catalog, link(&[eu("other")])), RegionRefusal::OtherAuthority("eu".into()));
+}
+
+#[test]
+fn the_region_that_was_unlinked_first_is_forgotten_first() {
+    let mut catalog = linkable();
+    for number in 1..=1_001 {
+        let region = region(number, &format!("r{number}"));
+        fill_up(&mut catalog, [link(std::slice::from_ref(&region))]);
+        catalog.step(unlink(&region), &Stamp { now_ms: u64::from(number != 7) }).expect("it has no replicas");
+    }
+    assert_eq!(
+        ["r1", "r7", "r1000", "r1001"].map(|name| catalog.regions().was_linked(name)),
+        [true, false, true, true]
+    );
+}

@@ -5,10 +5,6 @@ use std::sync::Arc;
 
 const HOUR_MS: u64 = 3_600_000;
 
-fn step(catalog: &mut Catalog, now_ms: u64, change: Change) -> Result<Outcome, CatalogRefusal> {
-    catalog.step(change, &Stamp { now_ms })
-}
-
 fn stream(update: StreamUpdate) -> Change {
     Change::UpdateTable {
         name: "t".into(),
@@ -124,4 +120,15 @@ fn streams_within_a_day_are_bounded() {
     }
     assert!(matches!(step(&mut catalog, 1_000, enable()), Err(CatalogRefusal::LimitExceeded(_))));
     table(&mut catalog, 1_000 + STREAM_RETENTION_MS, enable());
+}
+
+#[test]
+fn deleting_its_table_does_not_lengthen_the_day_of_a_disabled_stream() {
+    let mut catalog = cluster(1);
+    table(&mut catalog, 1_000, create(TableSpec { stream: Some(StreamView::KeysOnly), ..spec("t") }));
+    let id = table(&mut catalog, 2_000, stream(StreamUpdate::Disable)).id;
+    for change in [Change::DeleteTable { name: "t".into() }, Change::TableDeleted { id }] {
+        step(&mut catalog, HOUR_MS, change).expect("it is deleted");
+    }
+    assert_eq!(catalog.streams(2_000 + STREAM_RETENTION_MS).count(), 0);
 }

@@ -72,17 +72,19 @@ fn tables_get_as_many_partitions_as_their_throughput_needs() {
 #[test]
 fn quotas_of_tables_hold() {
     let mut catalog = cluster(1);
-    for number in 0..TABLES_BUSY_MAX {
-        make(&mut catalog, spec(&format!("t{number:04}")));
-    }
+    make_busy(&mut catalog, TABLES_BUSY_MAX);
     assert!(matches!(refused(&mut catalog, create(spec("more"))), CatalogRefusal::LimitExceeded(_)));
-    let ids: Vec<TableId> = catalog.tables().map(|table| table.id).collect();
-    ids.into_iter().for_each(|id| ready(&mut catalog, id));
-    for number in TABLES_BUSY_MAX..TABLES_MAX {
-        let id = make(&mut catalog, spec(&format!("t{number:04}")));
-        ready(&mut catalog, id);
-    }
-    assert!(matches!(refused(&mut catalog, create(spec("more"))), CatalogRefusal::LimitExceeded(_)));
+    let ready = |number: usize| Change::TableReady { id: TableId(number as u64 + 1), version: 1 };
+    let protect = || update("t0000", with(|update: &mut TableUpdate| update.deletion_protection = Some(true)));
+    done(&mut catalog, ready(0));
+    done(&mut catalog, protect());
+    done(&mut catalog, Change::TableReady { id: TableId(1), version: 2 });
+    make(&mut catalog, spec("more"));
+    assert!(matches!(refused(&mut catalog, protect()), CatalogRefusal::LimitExceeded(_)));
+    fill_up(&mut catalog, (0..=TABLES_BUSY_MAX).map(ready));
+    let made = |number| [create(spec(&format!("t{number:04}"))), ready(number)];
+    fill_up(&mut catalog, (TABLES_BUSY_MAX + 1..TABLES_MAX).flat_map(made));
+    assert!(matches!(refused(&mut catalog, create(spec("last"))), CatalogRefusal::LimitExceeded(_)));
     let names: Vec<&str> = catalog.table_names(Some("t0002")).take(2).collect();
     assert_eq!(names, ["t0003", "t0004"]);
 }
@@ -93,7 +95,7 @@ fn updated(change: TableUpdate) -> Result<TableDescription, String> {
     let billing = BillingSpec::Provisioned { throughput: units(10, 10) };
     let id = make(&mut catalog, TableSpec { billing, ..spec("t") });
     ready(&mut catalog, id);
-    match catalog.step(update("t", change), &Stamp { now_ms: 100 * DAY_MS }) {
+    match step(&mut catalog, 100 * DAY_MS, update("t", change)) {
         Ok(Outcome::Table(table)) => Ok(TableDescription::clone(&table)),
         Ok(other) => panic!("{other:?}"),
         Err(refusal) => Err(refusal.to_string()),
@@ -161,6 +163,10 @@ fn tags_change_without_the_partitions() {
     let many: Vec<String> = (0..50).map(|number| format!("t{number}")).collect();
     let many: Vec<(&str, &str)> = many.iter().map(|name| (name.as_str(), "")).collect();
     assert!(matches!(refused(&mut catalog, tags(&many, &[])), CatalogRefusal::Invalid(_)));
+    done(&mut catalog, tags(&many, &["a"]));
+    ready(&mut catalog, id);
+    done(&mut catalog, Change::DeleteTable { name: "t".into() });
+    assert!(matches!(refused(&mut catalog, tags(&[], &["t0"])), CatalogRefusal::TableBusy { .. }));
 }
 
 #[test]
@@ -172,6 +178,7 @@ fn the_limit_of_tables_is_a_setting() {
         tables_max,
         avoid: Vec::new(),
     };
+    done(&mut catalog, Change::CreateSystemTable { table: SystemTable::FunctionCode, avoid: Vec::new() });
     done(&mut catalog, create("a", Some(1)));
     let limit = "Subscriber limit exceeded: There is a limit of 1 tables per subscriber";
     assert_eq!(refused(&mut catalog, create("b", Some(1))), CatalogRefusal::LimitExceeded(limit.into()));

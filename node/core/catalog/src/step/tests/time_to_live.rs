@@ -4,10 +4,6 @@ use super::*;
 
 const HOUR_MS: u64 = 3_600_000;
 
-fn step(catalog: &mut Catalog, now_ms: u64, change: Change) -> Result<Outcome, CatalogRefusal> {
-    catalog.step(change, &Stamp { now_ms })
-}
-
 fn change(attribute: &str, enabled: bool, at_any_time: bool) -> Change {
     Change::ChangeTimeToLive { table: "t".into(), attribute: attribute.into(), enabled, at_any_time }
 }
@@ -100,4 +96,16 @@ fn a_clock_that_goes_back_gives_each_change_a_name_of_its_own() {
     step(&mut catalog, 3_000, change("a", false, true)).expect("it is disabled");
     assert_eq!(ready(&mut catalog, 9_000), Outcome::Unchanged, "the first one's news come late");
     assert!(matches!(ready(&mut catalog, 9_001), Outcome::Table(_)));
+}
+
+#[test]
+fn the_hour_between_changes_is_waited_for_in_full() {
+    let (mut catalog, _) = table();
+    done(&mut catalog, change("a", true, false));
+    ready(&mut catalog, 1_000);
+    assert!(step(&mut catalog, 999 + HOUR_MS, change("a", false, false)).is_err());
+    step(&mut catalog, 1_000 + HOUR_MS, change("a", false, false)).expect("the hour is over");
+    assert!(step(&mut catalog, DAY_MS, change("b", true, true)).is_err(), "it is still being disabled");
+    done(&mut catalog, update_with(|update| update.sse = Some(true)));
+    assert!(matches!(refused(&mut catalog, change("b", true, true)), CatalogRefusal::TableBusy { .. }));
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{BillingMode, DistanceFunction, VECTOR_INDEXES_MAX, VectorSchema};
 
-fn index(name: &str, attribute: &str, dimensions: usize) -> GlobalIndexSpec {
+pub(super) fn index(name: &str, attribute: &str, dimensions: usize) -> GlobalIndexSpec {
     let filters = vec![KeyAttribute { name: "brand".into(), key_type: KeyType::String }];
     let distance = DistanceFunction::Cosine;
     GlobalIndexSpec {
@@ -71,4 +71,24 @@ fn they_need_an_on_demand_table() {
     let (billing_mode, throughput) = (Some(BillingMode::Provisioned), Some(units(1, 1)));
     let switch = update("t", TableUpdate { billing_mode, throughput, ..TableUpdate::default() });
     assert!(refusal(&mut catalog, switch).contains("PAY_PER_REQUEST"));
+}
+
+#[test]
+fn a_vector_is_neither_a_key_nor_its_own_filter() {
+    let (mut catalog, _) = cluster_with(spec("t"));
+    for attribute in ["id", "brand"] {
+        let text = refusal(&mut catalog, change(IndexUpdate::Create(index("v", attribute, 3))));
+        assert!(text.contains("is defined in AttributeDefinitions"), "{text}");
+    }
+}
+
+#[test]
+fn they_are_made_and_dropped_one_at_a_time_but_for_one_that_is_filled() {
+    let (mut catalog, drop) = (searched(), |name: &str| IndexUpdate::DeleteVector { name: name.into() });
+    let stream = Some(StreamUpdate::Enable(StreamView::KeysOnly));
+    refused(&mut catalog, update_with(|update| (update.indexes, update.stream) = (vec![drop("v")], stream)));
+    done(&mut catalog, change(IndexUpdate::Create(index("w", "other", 4))));
+    ready(&mut catalog, TableId(1));
+    assert!(refusal(&mut catalog, change(drop("v"))).contains("Only 1 online index"));
+    done(&mut catalog, change(drop("w")));
 }

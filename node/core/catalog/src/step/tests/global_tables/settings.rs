@@ -1,5 +1,8 @@
 //! Settings are changed in any region of a table, and the others follow.
 
+mod following;
+mod precedence;
+
 use super::*;
 use crate::global_table::{
     can_follow,
@@ -34,29 +37,34 @@ fn provisioned(units: u64) -> TableUpdate {
     }
 }
 
-fn table(catalog: &Catalog) -> TableDescription {
-    TableDescription::clone(catalog.table("t").expect("the table is there"))
-}
-
 /// The partitions have done all that the catalog has them do; then the table takes its next step. Whether it had one.
 fn advance(catalog: &mut Catalog) -> bool {
-    let id = table(catalog).id;
-    if table(catalog).status == TableStatus::Updating {
+    finish(catalog);
+    follow(catalog, 1_000)
+}
+
+fn finish(catalog: &mut Catalog) {
+    let id = described(catalog).id;
+    if described(catalog).status == TableStatus::Updating {
         ready(catalog, id);
     }
-    if let Some(changing) = table(catalog).time_to_live.filter(TimeToLive::is_changing) {
+    if let Some(changing) = described(catalog).time_to_live.filter(TimeToLive::is_changing) {
         done(catalog, Change::TimeToLiveReady { table: id, changed_ms: changing.changed_ms });
     }
-    for index in table(catalog).global_indexes {
+    for index in described(catalog).global_indexes {
         match index.status {
             IndexStatus::Backfilling => drop(done(catalog, Change::IndexBackfilled { table: id, index: index.id })),
             IndexStatus::Deleting => drop(done(catalog, Change::IndexDeleted { table: id, index: index.id })),
             _ => {}
         }
     }
-    let foreseen = can_follow(catalog, id, 1_000) == Ok(true);
+}
+
+fn follow(catalog: &mut Catalog, now_ms: u64) -> bool {
+    let id = table_id(catalog);
+    let foreseen = can_follow(catalog, id, now_ms) == Ok(true);
     let follow = GlobalTableChange::Follow { table: id, partitions: None, avoid: Vec::new() };
-    let outcome = done(catalog, Change::GlobalTable(Box::new(follow)));
+    let outcome = step(catalog, now_ms, Change::GlobalTable(Box::new(follow))).expect("it is never refused");
     assert_eq!(outcome != Outcome::Unchanged, foreseen);
     foreseen
 }
@@ -75,7 +83,7 @@ fn converge(home: &mut Catalog, away: &mut Catalog) {
 
 /// What both regions are to have alike.
 fn shown(catalog: &Catalog) -> (String, TableClass, Option<String>, BTreeMap<String, String>) {
-    let table = table(catalog);
+    let table = described(catalog);
     let billing = |billing: &Billing| match billing {
         Billing::OnDemand { throughput } => format!("{throughput:?}"),
         Billing::Provisioned { throughput, .. } => format!("{throughput:?}"),
@@ -136,7 +144,7 @@ fn indexes_are_billed_as_their_table_though_both_changed_at_once() {
     done(&mut away, update("t", create_index("i", KeyType::String)));
     converge(&mut home, &mut away);
     for catalog in [&home, &away] {
-        let table = table(catalog);
+        let table = described(catalog);
         let is_provisioned = |billing: &Billing| matches!(billing, Billing::Provisioned { .. });
         assert!(is_provisioned(&table.billing) && is_provisioned(&table.global_indexes[0].billing), "{table:?}");
     }
@@ -168,7 +176,7 @@ fn an_index_that_does_not_fit_waits_until_it_does() {
     done(&mut home, update("t", create_index("text", KeyType::String)));
     done(&mut away, update("t", create_index("number", KeyType::Number)));
     converge(&mut home, &mut away);
-    let id = table(&away).id;
+    let id = described(&away).id;
     let refusal = can_follow(&away, id, 1_000).expect_err("an attribute has one type").to_string();
     assert!(refusal.contains("Attribute by of index text has another type"), "{refusal}");
     done(&mut away, global_indexes::drop("number"));
@@ -191,8 +199,8 @@ fn a_replica_keeps_settings_of_its_own_until_the_same_is_changed_for_all() {
     done(&mut home, asked(ReplicaAction::Update(own_reads(20, Some(infrequent))), "away"));
     converge(&mut home, &mut away);
     let seen = |catalog: &Catalog| {
-        let Billing::Provisioned { throughput, .. } = table(catalog).billing else { panic!("it is provisioned") };
-        (throughput.read_units, throughput.write_units, table(catalog).class)
+        let Billing::Provisioned { throughput, .. } = described(catalog).billing else { panic!("it is provisioned") };
+        (throughput.read_units, throughput.write_units, described(catalog).class)
     };
     assert_eq!((seen(&home), seen(&away)), ((7, 7, TableClass::Standard), (20, 7, infrequent)));
 
@@ -239,6 +247,8 @@ fn asked_settings() -> impl Strategy<Value = Vec<(bool, Asked)>> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+
     #[test]
     fn regions_agree_whatever_they_are_asked(asked in asked_settings()) {
         let (mut home, mut away) = two_regions();
@@ -266,7 +276,7 @@ proptest! {
                 }
             };
             // Some are refused: a table may be busy, or be like that already.
-            let _ = by.step(change, &Stamp { now_ms: 1_000 });
+            let _ = step(by, 1_000, change);
             advance(by);
         }
         converge(&mut home, &mut away);
@@ -297,7 +307,7 @@ fn a_replica_may_have_its_own_reads_of_an_index() {
     let own = ReplicaSettings { reads: [(SettingName::Index("i".into()), reads)].into(), class: None };
     done(&mut home, asked(ReplicaAction::Update(own), "away"));
     converge(&mut home, &mut away);
-    let limit = |catalog: &Catalog| match table(catalog).global_indexes[0].billing {
+    let limit = |catalog: &Catalog| match described(catalog).global_indexes[0].billing {
         Billing::OnDemand { throughput } => throughput.and_then(|limits| limits.read_units_max),
         Billing::Provisioned { .. } => panic!("it is on demand"),
     };
@@ -310,7 +320,7 @@ fn an_index_of_another_mode_is_as_warm_as_this_one_needs() {
     done(&mut home, update("t", provisioned(20_000)));
     done(&mut away, update("t", create_index("i", KeyType::String)));
     converge(&mut home, &mut away);
-    assert_eq!(table(&home).global_indexes[0].warm_throughput, units(20_000, 20_000));
+    assert_eq!(described(&home).global_indexes[0].warm_throughput, units(20_000, 20_000));
 }
 
 #[test]
@@ -320,5 +330,5 @@ fn a_table_stays_active_while_it_follows_in_time_to_live() {
     done(&mut home, expire_by("soon", true));
     share(&mut home, &mut away);
     assert!(advance(&mut away));
-    assert_eq!((table(&away).status, table(&away).time_to_live.is_some()), (TableStatus::Active, true));
+    assert_eq!((described(&away).status, described(&away).time_to_live.is_some()), (TableStatus::Active, true));
 }

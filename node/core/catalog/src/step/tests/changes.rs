@@ -1,0 +1,103 @@
+//! What a change tells its sender, and how much the catalog remembers of it.
+
+use super::*;
+use crate::{
+    archive::{ArchiveChange, Restore, RestoreChange, RestoreProgress, RestoreSource},
+    export::{ExportChange, ExportProgress},
+    import::{ImportChange, Request, Step, bulk::BulkChange},
+};
+
+pub(super) fn import(table: &str) -> Change {
+    ImportChange::Start { request: Request::default(), table: Box::new(spec(table).into()), number: 7 }.into()
+}
+
+fn restore() -> Change {
+    let restore = Box::new(Restore {
+        table_name: "t".into(),
+        source: RestoreSource::Backup(JobId { created_ms: 1, number: 1 }),
+        source_table_name: "s".into(),
+        at_ms: 0,
+        changed_ms: 0,
+        progress: RestoreProgress::default(),
+        failure: None,
+    });
+    ArchiveChange::Restore(RestoreChange::Begin { table: Box::new(spec("t").into()), restore }).into()
+}
+
+/// Changes of each kind: whether they are to be made only once, and the first format that has them.
+fn kinds() -> Vec<(Change, bool, u32)> {
+    let (table, partition, job) = (|| "t".to_owned(), PartitionId::CATALOG, JobId { created_ms: 1, number: 1 });
+    let proposal = MembershipProposal { partition, epoch: 1, keep: Vec::new(), add: Vec::new() };
+    let recover = Recover { lost: BTreeSet::new(), groups: BTreeMap::new(), known_revision: 0 };
+    let kind = FunctionChangeKind::Delete { version: None };
+    let function = FunctionChange { function: "f".into(), kind, revision: 1, expected_revision: None };
+    let policy = ResourcePolicyChange { table: table(), stream: None, expected: None, document: None };
+    let protect = GlobalTableChange::ProtectReplica { table: table(), enabled: true };
+    let dax = DaxChange::Delete { name: "d".into(), kind: DaxKind::Cluster };
+    let accelerate = AcceleratorChange::Accelerate { table: table(), acceleration: Acceleration::default() };
+    vec![
+        (Change::ChangeTimeToLive { table: table(), attribute: "a".into(), enabled: true, at_any_time: true }, true, 0),
+        (Change::PlanMembers(proposal), true, 0),
+        (Change::ReversePlan { partition, epoch: 1 }, false, 4),
+        (Change::DropPlan { partition, epoch: 1 }, false, 0),
+        (Change::Recover(Box::new(recover)), true, 0),
+        (Change::Function(Box::new(function)), true, 0),
+        (Change::Mapping(Box::new(MappingChange::Delete { id: MappingId(1) })), true, 0),
+        (Change::ResourcePolicy(Box::new(policy)), true, 0),
+        (Change::GlobalTable(Box::new(protect)), true, 0),
+        (Change::Accelerator(AcceleratorChange::Dax(Box::new(dax))), true, 2),
+        (Change::Accelerator(accelerate), false, 2),
+        (ArchiveChange::CreateBackup { table: table(), name: "b".into(), number: 1 }.into(), true, 4),
+        (ArchiveChange::Claim(1).into(), false, 4),
+        (Change::Export(Box::new(ExportChange::Advance { id: job, progress: ExportProgress::Completed })), false, 4),
+        (restore(), true, 4),
+        (import("t"), true, 4),
+        (ImportChange::Step(job, Step::Claim { worker: 1 }).into(), false, 4),
+        (BulkChange::Cancel(job).into(), true, 4),
+        (BulkChange::Step(job, Step::Claim { worker: 1 }).into(), false, 4),
+    ]
+}
+
+#[test]
+fn a_change_says_whether_it_may_be_repeated_and_which_nodes_read_it() {
+    for (mut change, only_once, format) in kinds() {
+        let is_once = matches!(change.clone().once(ChangeId(1)), Change::Once { .. });
+        assert_eq!((is_once, change.format()), (only_once, format), "{change:?}");
+        assert_eq!(change.new_table().is_some(), [import("t"), restore()].contains(&change), "{change:?}");
+    }
+}
+
+#[test]
+fn the_latest_outcomes_are_remembered_but_none_that_changed_nothing() {
+    let mut catalog = cluster(1);
+    let delete = |number| Change::DeleteAccessKey { id: "k".into() }.once(ChangeId(number));
+    refused(&mut catalog, delete(0));
+    let nothing = Box::new(Change::RemoveJoinToken { token: JoinTokenHash([0; 32]) });
+    done(&mut catalog, Change::Once { id: ChangeId(0), change: nothing });
+    done(&mut catalog, new_key("k", "s"));
+    assert_eq!(done(&mut catalog, delete(0)), Outcome::Done);
+    fill_up(&mut catalog, (1..=256).flat_map(|number| [new_key("k", "s"), delete(number)]));
+    refused(&mut catalog, delete(0));
+    assert_eq!([1, 255, 256].map(|number| done(&mut catalog, delete(number))), [const { Outcome::Done }; 3]);
+}
+
+#[test]
+fn a_feature_that_is_not_used_has_no_section_and_an_unknown_one_is_not_skipped() {
+    let bytes = cluster(1).encode();
+    let mut sections: Vec<(u8, Vec<u8>)> = postcard::from_bytes(&bytes[1..]).expect("a list follows the version");
+    assert_eq!(sections.len(), 3, "the cluster, its node and its own group");
+    sections.push((200, Vec::new()));
+    let newer = [&bytes[..1], &postcard::to_allocvec(&sections).expect("it is plain")].concat();
+    assert!(matches!(Catalog::decode(&newer), Err(FormatError::UnknownVersion { version: 200, .. })));
+}
+
+#[test]
+fn an_access_key_is_kept_as_it_was_given() {
+    for is_root in [false, true] {
+        let (mut catalog, id, secret, description) = (cluster(1), "k".to_owned(), Secret("s".into()), "d".to_owned());
+        let key = AccessKey { id, secret, created_ms: 1_000, disabled: false, description, is_root };
+        let AccessKey { id, secret, description, .. } = key.clone();
+        done(&mut catalog, Change::CreateAccessKey { id, secret, description, is_root });
+        assert_eq!(catalog.access_keys().iter().collect::<Vec<_>>(), [&key]);
+    }
+}
