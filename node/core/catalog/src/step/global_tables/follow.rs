@@ -84,13 +84,18 @@ pub(crate) fn next(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<
     let before = taken.cloned().unwrap_or_default();
     let mut step =
         Step { table: TableDescription::clone(table), taken: before.clone(), new_index: None, targets: Vec::new() };
-    let mut refusal = None;
+    let (mut refusal, mut billing_waits) = (None, false);
     for (name, version, value) in news {
         let value = own.map_or_else(|| value.clone(), |(_, own)| value.clone().with(name, own));
         match step.take(catalog, name, &value, at) {
+            // An index is taken again with the billing mode that its capacity is meant for.
+            Ok(true) if billing_waits && matches!(value, SettingValue::Index(Some(_))) => {}
             Ok(true) => drop(step.taken.insert(name.clone(), version)),
             Ok(false) => {}
-            Err(refused) => refusal = Some(refused),
+            Err(refused) => {
+                billing_waits |= *name == SettingName::Billing;
+                refusal = Some(refused);
+            }
         }
     }
     match refusal {

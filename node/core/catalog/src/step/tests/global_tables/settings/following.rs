@@ -284,3 +284,12 @@ fn an_index_arrives_though_the_mode_was_changed_meanwhile() {
         assert_eq!(shared(&away), shared(&home));
     }
 }
+
+#[test]
+fn an_index_gets_its_units_though_the_mode_had_to_wait_for_a_vector_index_to_go() {
+    let global_indexes = vec![index("a", KeyType::String), vector_indexes::index("v", "vector", 3)];
+    let indexes = vec![of_index("a", |ask| ask.throughput = Some(units(3, 2)))];
+    let drop = global_indexes::change(IndexUpdate::DeleteVector { name: "v".into() });
+    let story = [drop, update("t", TableUpdate { indexes, ..provisioned(9) })];
+    check_story(TableSpec { global_indexes, ..spec("t") }, &story);
+}
