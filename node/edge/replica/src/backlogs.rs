@@ -87,4 +87,21 @@ mod tests {
         assert_eq!(age_ms(200), Some((0, 0)));
         assert_eq!(backlogs.of("triggers"), [(1, Backlog { count: 1, oldest_ms: Some(20) })]);
     }
+
+    #[test]
+    fn each_unit_of_each_consumer_has_its_own_backlog() {
+        let (backlogs, since) = (Backlogs::default(), |ms| Backlog { count: 1, oldest_ms: Some(ms) });
+        for (consumer, unit, ms) in
+            [("a", 1, 1), ("b", 0, 2), ("b", 1, 3), ("b", u128::MAX, 4), ("b", 0, 5), ("c", 0, 6)]
+        {
+            backlogs.note(consumer, unit, since(ms));
+        }
+        backlogs.forget("b", 1);
+        assert_eq!(backlogs.of("b"), [(0, since(5)), (u128::MAX, since(4))]);
+        let sums = [("a", since(1)), ("b", Backlog { count: 2, oldest_ms: Some(4) }), ("c", since(6))];
+        assert_eq!(backlogs.by_consumer(), sums.into());
+        assert_eq!(since(9).and(Backlog::default()), since(9));
+        assert_eq!(Backlog::default().and(since(9)), since(9));
+        assert_eq!(since(9).age_ms(5), 0, "its clock was ahead");
+    }
 }

@@ -118,3 +118,6 @@ pub fn stored_partitions(rows: &dyn Rows) -> Result<Vec<PartitionId>, DiskError>
     }
     Ok(found)
 }
+
+#[cfg(test)]
+mod tests;

@@ -362,3 +362,6 @@ async fn wait_for(waking: &mut Option<(Vec<Waiting>, BoxFuture<'static, bool>)>)
         None => std::future::pending().await,
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -21,6 +21,8 @@ mod rows;
 mod settings;
 mod shared;
 mod snapshot;
+#[cfg(test)]
+mod testing;
 mod waiting_read;
 mod watchers;
 

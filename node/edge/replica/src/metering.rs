@@ -240,3 +240,6 @@ impl Metering {
         Box::new(throttled)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -75,4 +75,11 @@ mod tests {
         };
         assert_eq!(next_after(3, 50, written), 70, "an item was written that has expired already");
     }
+
+    #[test]
+    fn a_pass_stays_within_its_window_and_changes_nothing_if_it_fails() {
+        let (known, window) = (Arc::new(AtomicU64::new(40)), Window { first_s: 60, last_s: 100 });
+        assert_eq!(Pass::begin(window, known.clone()).to_look_at(), window);
+        assert_eq!(known.load(Ordering::Acquire), 40);
+    }
 }

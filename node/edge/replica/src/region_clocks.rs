@@ -29,3 +29,28 @@ impl RegionClocks {
         agreed_ms(shown.chain([own.wall_ms()]).collect(), others.len() + 1)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{SECOND, environment, region, sleep};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_agreed_time_is_that_of_most_clocks_as_they_run_on() {
+        let (clocks, own) = (RegionClocks::default(), environment().clock);
+        let note = |number, ahead_ms| {
+            clocks.note(region(number), own.wall_ms().saturating_add_signed(ahead_ms), own.elapsed())
+        };
+        let ahead_ms = || clocks.agreed_ms(&*own).map(|ms| ms as i64 - own.wall_ms() as i64);
+        assert_eq!(ahead_ms(), None);
+        for (number, noted_ms, agreed_ms) in [(1, 700, 0), (2, 500, 500), (1, -300, 0), (2, -900, -300)] {
+            note(number, noted_ms);
+            sleep(SECOND).await;
+            assert_eq!(ahead_ms(), Some(agreed_ms));
+        }
+        clocks.retain(|linked| linked == region(2));
+        assert_eq!(ahead_ms(), Some(-900));
+        clocks.retain(|_| false);
+        assert_eq!(ahead_ms(), None);
+    }
+}

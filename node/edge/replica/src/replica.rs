@@ -326,3 +326,6 @@ pub fn stored_description(rows: &dyn Rows, partition: PartitionId) -> Result<Opt
         members: Vec::new(),
     }))
 }
+
+#[cfg(test)]
+mod tests;

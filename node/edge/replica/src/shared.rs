@@ -283,3 +283,6 @@ pub(crate) fn damaged(error: ReadError) -> DiskError {
         other => DiskError::Damaged(other.to_string()),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -175,3 +175,6 @@ pub(crate) fn state_ranges(partition: stator_item::PartitionId) -> [(Family, Key
         (Family::State, rows::range(&keys::state_bounds(partition))),
     ]
 }
+
+#[cfg(test)]
+mod tests;

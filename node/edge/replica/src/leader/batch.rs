@@ -162,4 +162,17 @@ mod tests {
             assert!(add(&mut batch, &[2], MS + longest, NEVER), "the time is over");
         }
     }
+
+    #[test]
+    fn those_who_come_later_do_not_prolong_the_wait_and_fill_the_batch_only_so_far() {
+        let mut batch = after(50, 900 * MS);
+        for now in [MS, 2 * MS] {
+            assert!(!add(&mut batch, &[1], now, NEVER) && !batch.set_deadline(now));
+            assert_eq!(batch.time_left(MS), Some(WAIT_MAX));
+        }
+        for (count, has_room) in [(COMMANDS_AT_ONCE - 1, true), (COMMANDS_AT_ONCE, false)] {
+            batch.commands().resize(count, 1);
+            assert_eq!(batch.has_room(), has_room);
+        }
+    }
 }

@@ -1,0 +1,157 @@
+//! Replicas in their Raft groups, as their callers see them.
+
+mod caches;
+mod capacity;
+mod forgetting;
+mod reads;
+mod writes;
+
+use super::*;
+use crate::{StoredState, stored_state, testing::*};
+use stator_catalog::TableDescription;
+use stator_partition::items::Count;
+
+/// The state behind a replica that runs.
+fn machine(host: &Host) -> Machine {
+    Machine { shared: host.replica.shared.clone(), leads: Arc::default() }
+}
+
+/// A group that refuses entries of more than so many bytes: their proposals are lost, and the leader stays.
+fn refusing_above(entry_bytes_max: usize) -> Setup {
+    let mut setup = Setup::default();
+    setup.groups.entry_bytes_max = entry_bytes_max;
+    setup
+}
+
+fn until_second(last_s: u64) -> Window {
+    Window { first_s: 0, last_s }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_says_where_it_lies() {
+    let partition = partition_of(TABLE, 8, TokenRange::slice(1, 3));
+    let host = Setup { partition: partition.clone(), ..Setup::default() }.sole().await;
+    assert_eq!((host.replica.table_id(), host.replica.tokens()), (TABLE, partition.tokens));
+    assert_eq!(host.replica.place(), Place { table: TABLE, token: partition.tokens.first });
+    assert_eq!(stored_description(&*host.node.disk, partition.id).unwrap(), Some(partition));
+    assert_eq!(stored_description(&*host.node.disk, PARTITION).unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_replica_lets_nobody_wait_and_answers_nothing() {
+    let [leader, ..] = Setup::of(expiring(table())).voters::<3>().await;
+    leader.node.cut_off();
+    let proposed = leader.send(put("a", 1));
+    sleep(10 * MS).await;
+    let waiting = leader.send(put("b", 1));
+    sleep(10 * MS).await;
+    let feeding = leader.replica.feeding();
+    leader.replica.close().await;
+    assert!(feeding.has_changed().unwrap() && feeding.borrow().closed);
+    assert_unavailable(proposed.await);
+    assert!(matches!(waiting.await, Err(Refusal::Unavailable(_) | Refusal::NotLeader { .. })));
+    assert_unavailable(leader.send(put("c", 1)).await);
+    assert_unavailable(leader.send(get("a")).await);
+    assert_eq!(leader.replica.applied(|_| ()), None);
+    assert!(!leader.replica.may_be_due(until_second(9)) && leader.replica.due(until_second(9), 9).is_none());
+    assert!(leader.node.parts.groups.groups().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_comes_back_from_its_durable_rows_and_its_log() {
+    let host = Setup::default().sole().await;
+    let first = host.node.request(insert("a", 1));
+    let reply = host.submit(first.clone()).await;
+    host.node.disk.flush().unwrap();
+    host.send(transact(put("b", 2), token("t", 1))).await.unwrap();
+    host.replica.close().await;
+    let node = host.node.clone();
+    drop(host);
+    sleep(SECOND).await;
+    assert_eq!(node.request_tokens(), 0, "no task holds the closed replica");
+    node.disk.memory.crash(|_| 0);
+    let host = Host::open(node, &partition()).await;
+    host.leading().await;
+    assert_eq!((host.number("a").await, host.number("b").await), (Some(1), Some(2)));
+    assert_eq!(host.submit(host.node.again(&first)).await, reply);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_have_the_same_digest_when_they_have_the_same_rows() {
+    let hosts = Setup::default().voters::<3>().await;
+    hosts[0].send(put("a", 1)).await.unwrap();
+    sleep(SECOND).await;
+    hosts[2].node.disk.set(stator_environment::Family::Items, item_key("a"), None);
+    let [leader, sound, damaged] = hosts.map(|host| host.replica.digest().unwrap());
+    assert!(leader.position.is_some() && leader == sound);
+    assert!(leader.position == damaged.position && leader.hash != damaged.hash);
+}
+
+#[tokio::test(start_paused = true)]
+async fn removal_is_durable_and_takes_all_rows_of_the_partition_and_no_other() {
+    let node = Node::alone(1);
+    let [before, removed, after] =
+        [0, 1, 2].map(|number| partition_of(TABLE, 6 + number, TokenRange::slice(number, 3)));
+    fill(&node, &before, "a");
+    fill(&node, &after, "a");
+    let others = node.disk.all_rows();
+    let state = |number| stored_state(&*node.disk, PARTITION, Node::alone(number).replica_id(PARTITION)).unwrap();
+    for is_installing in [false, true] {
+        let machine = fill(&node, &removed, "a");
+        if is_installing {
+            machine.install().unwrap();
+        }
+        assert_eq!((state(1), state(2)), (StoredState::Own, StoredState::Others));
+        node.disk.flush().unwrap();
+        remove(&*node.disk, &removed).unwrap();
+        node.disk.memory.crash(|_| 0);
+        assert_eq!(node.disk.all_rows(), others);
+        assert_eq!(state(1), StoredState::Nothing);
+    }
+    fill(&node, &removed, "a");
+    node.disk.set(stator_environment::Family::State, stator_partition::keys::owner_key(PARTITION), None);
+    assert_eq!(state(2), StoredState::Own, "rows without an owner are not given up");
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_are_due_from_their_second_on() {
+    let host = Setup::of(expiring(table())).sole().await;
+    let first_due = || (0..200).find(|second| host.replica.may_be_due(until_second(*second)));
+    let pass = |second, at_most| host.replica.due(until_second(second), at_most).unwrap();
+    assert_eq!(first_due(), Some(0), "nothing is known before the first pass");
+    drop(pass(10, 9));
+    assert_eq!(first_due(), None);
+    for (second, first) in [(100, 100), (150, 100), (50, 50)] {
+        host.send(put(&format!("at{second}"), second)).await.unwrap();
+        assert_eq!(first_due(), Some(first));
+    }
+    for (second, count) in [(49, 0), (50, 1), (150, 3)] {
+        let due = pass(second, 9).due.clone();
+        assert_eq!((due.count, due.row_keys.len() as u64, first_due()), (count, count, Some(50)));
+    }
+    pass(100, 9).end(2);
+    assert_eq!(pass(150, 9).due.count, 1, "what was deleted is not looked at again");
+    host.node.disk.fail();
+    assert!(host.replica.due(until_second(150), 9).is_none() && host.node.must_stop());
+
+    let host = Setup::default().sole().await;
+    assert!(!host.replica.may_be_due(until_second(150)), "its table has no time to live");
+}
+
+#[tokio::test(start_paused = true)]
+async fn state_and_rows_are_changed_and_viewed_under_one_lock() {
+    let host = Setup::of(expiring(table())).sole().await;
+    let next_is_locked = || {
+        let shared = host.replica.shared.clone();
+        host.node.disk.before_next(move || shared.state.is_locked())
+    };
+    let mut locked = vec![next_is_locked()];
+    host.send(Count).await.unwrap();
+    locked.push(next_is_locked());
+    host.replica.digest().unwrap();
+    locked.push(next_is_locked());
+    host.replica.due(until_second(1), 1).unwrap();
+    locked.push(next_is_locked());
+    host.send(TableDescription { version: 2, ..table() }).await.unwrap();
+    assert_eq!(locked.iter_mut().map(|locked| locked.try_recv().unwrap()).collect::<Vec<_>>(), [true; 4]);
+}

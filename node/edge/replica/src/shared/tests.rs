@@ -1,0 +1,145 @@
+//! What applying entries leaves behind, and tells.
+
+use super::*;
+use crate::{machine::Machine, testing::*};
+use stator_catalog::archive::ChainId;
+use stator_consensus::{Committed, StateMachine};
+use stator_partition::{
+    Command,
+    archive::{Cut, KeepChains},
+    global_indexes::{Backfill, MoveFeed},
+};
+
+fn position(term: u64, index: u64) -> Option<LogPosition> {
+    Some(LogPosition { term, index })
+}
+
+fn keep(chains: &[u64]) -> Command {
+    KeepChains { last: ChainId(1), chains: chains.iter().copied().map(ChainId).collect() }.into()
+}
+
+#[tokio::test(start_paused = true)]
+async fn position_members_and_state_are_stored_together() {
+    let node = Node::alone(1);
+    let machine = node.machine(&partition());
+    let members =
+        |index, members: &'static str| Committed { membership: Some(members.into()), ..committed(3, index, None) };
+    let stands = |machine: &Machine| {
+        let shared = &machine.shared;
+        (machine.applied().unwrap(), shared.progress.borrow().term, shared.state.read().clone())
+    };
+    machine.apply(vec![members(0, "first"), members(1, "second"), committed(3, 2, None)]).unwrap();
+    assert!(crate::stored_description(&*node.disk, PARTITION).unwrap().is_some(), "a state begins with its log");
+    assert_eq!(machine.durable().unwrap(), None);
+    node.disk.flush().unwrap();
+    let flushed = stands(&machine);
+    machine.apply(vec![committed(3, 3, None), committed(4, 4, Some(&next_entry(&machine, 4, table())))]).unwrap();
+    machine.apply(Vec::new()).unwrap();
+    let applied = stands(&machine);
+    assert_eq!((&applied.0, applied.1), (&Applied { position: position(4, 4), membership: "second".into() }, 4));
+    assert_eq!(stands(&node.machine(&partition())), applied);
+    assert_eq!(machine.durable().unwrap(), position(3, 2));
+    node.disk.memory.crash(|batches| batches - 1);
+    assert_eq!(stands(&node.machine(&partition())), flushed, "nothing is left of the last entries");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_hears_what_came_of_each_entry_and_a_follower_keeps_nothing() {
+    let machine = Node::alone(1).machine(&partition());
+    machine.leads.store(true, Ordering::Release);
+    apply(&machine, table());
+    let entry = next_entry(&machine, TERM, put("a", 1));
+    machine.apply(vec![committed(TERM, 1, Some(&entry)), committed(TERM, 2, Some(&entry))]).unwrap();
+    let entry = next_entry(&machine, TERM, put("a", 2));
+    machine.apply(vec![committed(TERM + 1, 3, None), committed(TERM + 1, 4, Some(&entry))]).unwrap();
+    let taken = || -> Vec<_> {
+        machine.shared.take_notices().iter().map(|notice| (notice.term, notice.number.0, notice.had_effect)).collect()
+    };
+    assert_eq!(taken(), [(TERM, 1, true), (TERM, 2, true), (TERM, 2, false), (TERM, 3, false)]);
+    assert_eq!(taken(), []);
+    apply_in(&machine, TERM + 1, put("a", 3));
+    machine.leads.store(false, Ordering::Release);
+    apply_in(&machine, TERM + 1, put("a", 4));
+    assert_eq!(taken(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_whose_entry_cannot_be_read_or_written_is_not_served() {
+    for is_readable in [false, true] {
+        let node = Node::alone(1);
+        let machine = node.machine(&partition());
+        let mut entry = committed(TERM, 0, Some(&next_entry(&machine, TERM, table())));
+        match is_readable {
+            true => node.disk.fail(),
+            false => entry.payload = Some("damage".into()),
+        }
+        assert!(machine.apply(vec![entry]).is_err() && machine.shared.unusable().is_some());
+        assert_eq!(machine.applied().unwrap(), Applied::default());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn damaged_rows_are_not_opened() {
+    for key in [keys::applied_key(PARTITION), keys::state_bounds(PARTITION).0.into()] {
+        let node = Node::alone(1);
+        fill(&node, &partition(), "a");
+        node.disk.set(Family::State, key, Some("damage"));
+        assert!(matches!(Shared::open(partition(), ReplicaId(1), &node.parts), Err(DiskError::Damaged(_))));
+    }
+    let full = ReadError::Rows(Box::new(DiskError::Full { action: "read" }));
+    assert!(matches!(damaged(full), DiskError::Full { .. }), "an error of the disk is no damage");
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_kind_of_consumer_hears_of_changes() {
+    let second = |table| Command::from(TableDescription { version: 2, ..table });
+    for consumer in [second(indexed(1)), second(streamed(table())), replicate(1).into(), keep(&[1])] {
+        let machine = Node::alone(1).machine(&partition());
+        apply(&machine, table());
+        apply(&machine, consumer);
+        let mut feeding = machine.shared.feeding.subscribe();
+        for number in 1..=2 {
+            apply(&machine, put("a", number));
+            assert!(feeding.has_changed().unwrap());
+            assert_eq!(feeding.borrow_and_update().last_change, SequenceNumber(number));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn consumers_are_woken_by_each_thing_that_they_follow_and_by_nothing_else() {
+    let node = Node::alone(1);
+    let machine = node.machine(&partition());
+    let mut feeding = machine.shared.feeding.subscribe();
+    let mut other_index = TableDescription { version: 3, ..indexed(2) };
+    other_index.global_indexes.remove(0);
+    for (command, expected) in [
+        (Command::from(table()), (0, 0, vec![], vec![])),
+        (keep(&[1]), (0, 0, vec![], vec![])),
+        (put("a", 1).into(), (1, 0, vec![], vec![])),
+        (Cut { at_ms: 9 }.into(), (1, 9, vec![], vec![])),
+        (keep(&[]), (0, 9, vec![], vec![])),
+        (replicate(1).into(), (1, 9, vec![], vec![region(1)])),
+        (replicate(2).into(), (1, 9, vec![], vec![region(1), region(2)])),
+        (TableDescription { version: 2, ..indexed(1) }.into(), (1, 9, vec![INDEXES[0]], vec![region(1), region(2)])),
+        (other_index.into(), (1, 9, vec![INDEXES[1]], vec![region(1), region(2)])),
+    ] {
+        let before = feeding.borrow_and_update().clone();
+        apply(&machine, command);
+        let told = feeding.borrow().clone();
+        assert_eq!(feeding.has_changed().unwrap(), told != before);
+        assert_eq!(told, *node.machine(&partition()).shared.feeding.borrow(), "a restart tells the same");
+        let regions = told.regions.iter().map(|(region, _)| *region).collect();
+        assert_eq!((told.last_change.0, told.cut_ms, told.indexes, regions), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_stays_active_while_an_index_lacks_changes() {
+    let machine = Node::alone(1).machine(&partition());
+    apply(&machine, indexed(1));
+    apply(&machine, put("a", 1));
+    assert!(!machine.may_quiesce());
+    apply(&machine, MoveFeed { index: INDEXES[0], to: SequenceNumber(1), backfill: Backfill::Done });
+    assert!(machine.may_quiesce());
+}

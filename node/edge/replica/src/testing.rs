@@ -1,0 +1,174 @@
+//! Tables and commands for tests, and replicas to try them on: with their Raft groups, or as a state alone.
+
+mod groups;
+mod node;
+mod state;
+
+pub(crate) use groups::{Host, Setup};
+pub(crate) use node::{Node, environment};
+pub(crate) use state::{TERM, apply, apply_in, committed, deliver, fill, next_entry};
+
+use stator_catalog::{
+    Billing, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, KeySchema, PartitionDescription,
+    StreamDescription, StreamLabel, StreamStatus, StreamView, TableClass, TableDescription, TableStatus, Throughput,
+    TimeToLive, TimeToLiveStatus, TokenRange,
+};
+use stator_expression::{Condition, Path, Test};
+use stator_item::{
+    IndexNumber, Item, Key, KeyPart, KeyType, Number, PartitionId, RegionId, TableId, Value, key::row_key, row,
+};
+use stator_partition::{
+    Refusal, Reply,
+    items::{Get, Put, WriteOptions},
+    regions::Replicate,
+    transactions::{Place, Prepare, RequestToken, TransactOne, TransactionId, TransactionWrite},
+};
+use std::{collections::BTreeMap, time::Duration};
+pub(crate) use tokio::time::sleep;
+
+pub(crate) type Outcome = Result<Reply, Refusal>;
+
+pub(crate) const PARTITION: PartitionId = PartitionId(7);
+pub(crate) const TABLE: TableId = TableId(3);
+pub(crate) const INDEXES: [TableId; 2] = [TableId(10), TableId(11)];
+pub(crate) const STREAM: StreamLabel = StreamLabel(500);
+pub(crate) const MS: Duration = Duration::from_millis(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+
+/// What a future comes to, and how long that takes.
+pub(crate) async fn timed<T>(future: impl Future<Output = T>) -> (T, Duration) {
+    let begun = tokio::time::Instant::now();
+    (tokio::time::timeout(60 * SECOND, future).await.expect("it ends"), begun.elapsed())
+}
+
+#[track_caller]
+pub(crate) fn assert_unavailable(outcome: Outcome) {
+    assert!(matches!(outcome, Err(Refusal::Unavailable(_))), "{outcome:?}");
+}
+
+/// The table's only partition.
+pub(crate) fn partition() -> PartitionDescription {
+    partition_of(TABLE, PARTITION.0, TokenRange::ALL)
+}
+
+pub(crate) fn partition_of(table: TableId, id: u64, tokens: TokenRange) -> PartitionDescription {
+    PartitionDescription { id: PartitionId(id), table, tokens, epoch: 1, members: Vec::new() }
+}
+
+pub(crate) fn attribute(name: &str) -> KeyAttribute {
+    KeyAttribute { name: name.to_owned(), key_type: KeyType::String }
+}
+
+/// Its keys are the strings `a` and `r`.
+pub(crate) fn table() -> TableDescription {
+    TableDescription {
+        id: TABLE,
+        name: "table".to_owned(),
+        version: 1,
+        status: TableStatus::Active,
+        created_ms: 0,
+        key: KeySchema { hash: attribute("a"), range: Some(attribute("r")) },
+        local_indexes: Vec::new(),
+        billing: Billing::OnDemand { throughput: None },
+        on_demand_since_ms: None,
+        warm_throughput: Throughput::default(),
+        class: TableClass::Standard,
+        class_changed_ms: None,
+        deletion_protection: false,
+        sse: false,
+        tags: BTreeMap::new(),
+        streams: Vec::new(),
+        global_indexes: Vec::new(),
+        time_to_live: None,
+        settings_replication: None,
+    }
+}
+
+/// The table with the first so many of [`INDEXES`], each by `i`.
+pub(crate) fn indexed(count: usize) -> TableDescription {
+    let index = |id: &TableId| GlobalIndex {
+        id: *id,
+        name: format!("index{}", id.0),
+        hash: vec![attribute("i")],
+        range: Vec::new(),
+        vector: None,
+        projection: IndexProjection::All,
+        status: IndexStatus::Active,
+        billing: Billing::OnDemand { throughput: None },
+        warm_throughput: Throughput::default(),
+    };
+    TableDescription { global_indexes: INDEXES[..count].iter().map(index).collect(), ..table() }
+}
+
+pub(crate) fn streamed(table: TableDescription) -> TableDescription {
+    let stream = StreamDescription { label: STREAM, view: StreamView::KeysOnly, status: StreamStatus::Enabled };
+    TableDescription { streams: vec![stream], ..table }
+}
+
+/// Its items expire in the second `n`.
+pub(crate) fn expiring(table: TableDescription) -> TableDescription {
+    let time_to_live = TimeToLive { attribute: "n".to_owned(), status: TimeToLiveStatus::Enabled, changed_ms: 0 };
+    TableDescription { time_to_live: Some(time_to_live), ..table }
+}
+
+pub(crate) fn region(number: u32) -> RegionId {
+    RegionId(1 << 31 | number)
+}
+
+/// The table lies in region 0 and in so many others.
+pub(crate) fn replicate(others: u32) -> Replicate {
+    Replicate { version: others.into(), region: region(0), to: (1..=others).map(region).collect(), lost: [].into() }
+}
+
+pub(crate) fn key(name: &str) -> Key {
+    Key { hash: KeyPart::String(name.to_owned()), range: Some(KeyPart::String("r".to_owned())) }
+}
+
+pub(crate) fn item_key(name: &str) -> Vec<u8> {
+    row_key(TABLE, IndexNumber::ITEMS, &key(name))
+}
+
+/// An item whose `n` is that number, and whose `v` has so many bytes.
+pub(crate) fn large(name: &str, number: u64, bytes: usize) -> Put {
+    let texts = [("a", name.to_owned()), ("r", "r".to_owned()), ("i", name.to_owned()), ("v", "v".repeat(bytes))];
+    let mut item: Item = texts.into_iter().map(|(name, text)| (name.to_owned(), Value::String(text))).collect();
+    item.insert("n".to_owned(), Value::Number(Number::from_u64(number)));
+    Put { key: key(name), item: row::item_encoding(&item).into(), options: WriteOptions::default() }
+}
+
+pub(crate) fn put(name: &str, number: u64) -> Put {
+    large(name, number, 0)
+}
+
+/// A put that is refused with [`EXISTS`] if the item is there.
+pub(crate) fn insert(name: &str, number: u64) -> Put {
+    let condition = Some(Condition::test(Test::NotExists(Path::attribute("a"))));
+    Put { options: WriteOptions { condition, ..WriteOptions::default() }, ..put(name, number) }
+}
+
+pub(crate) const EXISTS: Outcome = Err(Refusal::ConditionFailed { old_item: None });
+
+pub(crate) fn get(name: &str) -> Get {
+    Get { key: key(name), projection: None }
+}
+
+/// The `n` of an encoded item.
+pub(crate) fn number_of(item: &[u8]) -> i64 {
+    match row::decode_item(item).expect("an item").get("n") {
+        Some(Value::Number(number)) => number.to_i64().expect("a small number"),
+        other => panic!("{other:?} is no number"),
+    }
+}
+
+pub(crate) fn token(token: &str, payload: u128) -> Option<RequestToken> {
+    Some(RequestToken { token: token.to_owned(), payload })
+}
+
+pub(crate) fn transact(put: Put, request: Option<RequestToken>) -> TransactOne {
+    TransactOne { writes: vec![TransactionWrite::Put(put)], request, elsewhere: None }
+}
+
+pub(crate) fn prepare(put: Put, request: Option<RequestToken>) -> Prepare {
+    let home = Place { table: TABLE, token: put.key.token() };
+    Prepare { transaction: TransactionId::default(), home, writes: vec![TransactionWrite::Put(put)], request }
+}
