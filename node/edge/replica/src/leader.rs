@@ -142,7 +142,10 @@ impl Leader {
                     }
                 }
                 Event::BatchDue => self.flush(),
-                Event::Woken(woken) => self.on_woken(woken),
+                Event::Woken(woken) => {
+                    next_mark.get_or_insert(now + self.shared.settings.mark_every);
+                    self.on_woken(woken);
+                }
                 Event::Mark => {
                     next_mark = None;
                     self.raise_mark();

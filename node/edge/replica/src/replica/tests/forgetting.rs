@@ -97,3 +97,12 @@ async fn a_node_without_room_for_request_tokens_refuses_only_new_ones() {
     drop(neighbour);
     assert!(matches!(host.send(new()).await, Ok(Reply::Transacted(_))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn old_ids_are_forgotten_also_where_every_write_has_to_wake_the_group() {
+    let [leader, ..] = Setup::quiescing().voters::<3>().await;
+    old_request(&leader).await;
+    leader.send(put("a", 1)).await.unwrap();
+    sleep(LOOKED).await;
+    assert!(!has_old_ids(&leader));
+}
