@@ -139,6 +139,17 @@ async fn items_are_due_from_their_second_on() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pass_takes_only_so_many_items_and_none_of_a_replica_that_is_being_closed() {
+    let host = Setup::of(expiring(table())).sole().await;
+    futures::future::join_all((0..100).map(|number| host.send(put(&format!("a{number}"), 1)))).await;
+    let due = host.replica.due(until_second(1), 1).unwrap().due.clone();
+    assert!(due.count == 100 && due.row_keys.len() < 100);
+    let shared = host.replica.shared.clone();
+    host.node.disk.before_next(move || shared.set_closed());
+    assert!(host.replica.due(until_second(1), 1).is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn state_and_rows_are_changed_and_viewed_under_one_lock() {
     let host = Setup::of(expiring(table())).sole().await;
     let next_is_locked = || {

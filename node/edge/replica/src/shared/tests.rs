@@ -5,9 +5,11 @@ use crate::{machine::Machine, testing::*};
 use stator_catalog::archive::ChainId;
 use stator_consensus::{Committed, StateMachine};
 use stator_partition::{
-    Command,
+    Close, Command,
     archive::{Cut, KeepChains},
     global_indexes::{Backfill, MoveFeed},
+    parts::PartChange,
+    regions::RegionsChange,
 };
 
 fn position(term: u64, index: u64) -> Option<LogPosition> {
@@ -135,6 +137,20 @@ async fn consumers_are_woken_by_each_thing_that_they_follow_and_by_nothing_else(
 }
 
 #[tokio::test(start_paused = true)]
+async fn consumers_hear_of_a_new_copy_for_a_region() {
+    let machine = Node::alone(1).machine(&partition());
+    apply(&machine, table());
+    apply(&machine, replicate(1));
+    let copies = || machine.shared.feeding.borrow().regions.clone();
+    let before = copies();
+    // No command has this effect unless the change log is huge.
+    let mut entry = next_entry(&machine, TERM, replicate(2));
+    entry.effects[0].parts = vec![PartChange::Regions(RegionsChange::Copy(region(1)))];
+    machine.apply(vec![committed(TERM, 2, Some(&entry))]).unwrap();
+    assert!(matches!(copies()[..], [(to, copy)] if to == region(1) && copy > before[0].1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_group_stays_active_while_an_index_lacks_changes() {
     let machine = Node::alone(1).machine(&partition());
     apply(&machine, indexed(1));
@@ -142,4 +158,14 @@ async fn a_group_stays_active_while_an_index_lacks_changes() {
     assert!(!machine.may_quiesce());
     apply(&machine, MoveFeed { index: INDEXES[0], to: SequenceNumber(1), backfill: Backfill::Done });
     assert!(machine.may_quiesce());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_table_leaves_no_items_and_no_changes_that_nobody_is_owed() {
+    let node = Node::alone(1);
+    let machine = node.machine(&partition());
+    for command in [table().into(), keep(&[1]), put("a", 1).into(), keep(&[]), Close.into()] {
+        apply(&machine, command);
+    }
+    assert!(node.disk.all_rows().keys().all(|(family, _)| *family == Family::State));
 }

@@ -23,6 +23,12 @@ fn third(number: u64) -> PartitionDescription {
     partition_of(TABLE, PARTITION.0 - 1 + number, TokenRange::slice(number, 3))
 }
 
+fn install(receiver: &Machine, source: &dyn SnapshotSource, bytes_max: usize) {
+    let mut sink = receiver.install().unwrap();
+    pieces(source, bytes_max).into_iter().for_each(|piece| sink.chunk(piece).unwrap());
+    sink.finish(source.applied()).unwrap();
+}
+
 fn digest(machine: &Machine) -> Digest {
     Digest::of(&*machine.snapshot().unwrap()).unwrap()
 }
@@ -96,9 +102,7 @@ async fn a_snapshot_replaces_all_of_the_partition_as_of_one_moment_and_nothing_o
             apply(&receiver, transact(put(&name.unwrap(), 1), token("more", 1)));
         }
         receiver.shared.no_expiry_before_s.store(u64::MAX, Ordering::Release);
-        let mut sink = receiver.install().unwrap();
-        pieces(&*source, bytes_max).into_iter().for_each(|piece| sink.chunk(piece).unwrap());
-        sink.finish(source.applied()).unwrap();
+        install(&receiver, &*source, bytes_max);
 
         assert_eq!(to.disk.all_rows(), expected);
         let shared = &receiver.shared;
@@ -129,11 +133,27 @@ async fn from_its_beginning_to_its_end_an_installation_leaves_no_state_whatever_
         assert!(has_no_state(&receiver), "{taken} pieces, {survivors} batches");
         assert_eq!(stored_state(&*node.disk, PARTITION, node.replica_id(PARTITION)).unwrap(), StoredState::Own);
 
-        let mut sink = receiver.install().unwrap();
-        pieces.iter().for_each(|piece| sink.chunk(piece.clone()).unwrap());
-        sink.finish(source.applied()).unwrap();
+        install(&receiver, &*source, 1_000);
         node.disk.memory.crash(|_| 0);
         assert_eq!(digest(&node.machine(&partition())), digest(&sender));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_between_any_two_batches_of_an_installation_leaves_a_whole_state_or_the_mark() {
+    let sender = fill(&Node::alone(1), &partition(), "new");
+    let source = sender.snapshot().unwrap();
+    let pieces = pieces(&*source, 1_000);
+    for survivors in 0..pieces.len() as u64 + 5 {
+        let node = Node::alone(2);
+        let receiver = fill(&node, &partition(), "old");
+        let whole = [digest(&receiver), digest(&sender)];
+        node.disk.flush().unwrap();
+        node.disk.ignores_flushes.store(true, Ordering::Relaxed);
+        install(&receiver, &*source, 1_000);
+        node.disk.memory.crash(|_| survivors);
+        let receiver = node.machine(&partition());
+        assert!(receiver.shared.is_installing() || whole.contains(&digest(&receiver)), "{survivors} batches");
     }
 }
 

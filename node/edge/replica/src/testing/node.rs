@@ -89,6 +89,8 @@ pub(crate) struct Disk {
     pub memory: MemoryRows,
     /// Single rows leave the cache as soon as they are read.
     pub has_no_cache: AtomicBool,
+    /// Flushes do nothing, so that a crash can go back to any batch.
+    pub ignores_flushes: AtomicBool,
     before_next: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
@@ -154,7 +156,7 @@ impl Rows for Disk {
     }
 
     fn flush(&self) -> Result<(), DiskError> {
-        self.memory.flush()
+        if self.ignores_flushes.load(Ordering::Relaxed) { Ok(()) } else { self.memory.flush() }
     }
 
     fn size(&self, family: Family, range: &KeyRange) -> u64 {

@@ -82,3 +82,18 @@ async fn only_a_leader_lends_and_only_to_who_watches_its_term() {
     assert_eq!(first.replica.lend(&watcher, LENT_FOR), Lent::Ended, "it was not told of the other leader's write");
     assert_eq!(Some(watching(&first, Holds::Writes).await.1), first.replica.applied(PartitionState::last_entry));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_strong_read_shows_no_write_that_the_cache_has_not_confirmed() {
+    let host = Setup::default().sole().await;
+    let (watcher, _) = watching(&host, Holds::Everything).await;
+    drop(host.send(put("a", 1)));
+    sleep(10 * MS).await;
+    let later = async {
+        sleep(10 * MS).await;
+        drop(host.send(put("a", 2)));
+        sleep(10 * MS).await;
+        watcher.confirm(1);
+    };
+    assert_eq!(tokio::join!(timed(host.number("a")), later).0, (Some(1), 20 * MS));
+}

@@ -74,6 +74,7 @@ async fn beyond_its_capacity_a_table_takes_only_repeats_and_commands_of_the_clus
         assert_eq!(throttled(host.submit(request).await), Some((kind, None)));
     }
     assert!(refused.has_changed().unwrap());
+    assert!(matches!(host.replica.ask(put("b", 1)).await, Err(Refusal::Throttled(_))));
     assert_eq!((consumed(&host), node.request_tokens()), ([6, 20, 0, 0], 0));
     for command in [Command::from(insert("b", 2)), get("a").into()] {
         host.submit(node.again(&node.request(command))).await.unwrap();
@@ -168,4 +169,19 @@ async fn capacity_goes_with_the_leadership() {
     sleep(20 * SECOND).await;
     let lends = |host: &Host| !host.node.parts.meters.lend(&poor(), wanted[0], host.node.clock.elapsed()).is_empty();
     assert_eq!((lends(&first), lends(&second)), (false, true));
+    second.replica.close().await;
+    sleep(20 * SECOND).await;
+    assert!(!lends(&second));
+}
+
+#[tokio::test(start_paused = true)]
+async fn half_of_the_tokens_earn_half_of_the_capacity() {
+    let tokens = [0, 1].map(|half| TokenRange::slice(half, 2)).into_iter().find(|half| half.contains(key("a").token()));
+    let partition = partition_of(TABLE, 8, tokens.unwrap());
+    let host = Setup { partition, ..throttling(Throttling::Enforce, poor()) }.sole().await;
+    host.send(large("a", 1, TEN_UNITS)).await.unwrap();
+    for (seconds, is_throttled) in [(18, true), (2, false)] {
+        sleep(seconds * SECOND).await;
+        assert_eq!(throttled(host.send(put("a", 2)).await).is_some(), is_throttled);
+    }
 }

@@ -39,7 +39,11 @@ async fn a_busy_leader_forgets_old_ids_again_and_again() {
     sleep(OLD).await;
     assert_eq!(host.submit(host.node.again(&old)).await, Err(Refusal::TooOld));
     sleep(LOOKED).await;
-    assert!(!has_old_ids(&host), "a command that is refused as too old holds nothing back");
+    assert_eq!(
+        host.submit(host.node.again(&young)).await,
+        Err(Refusal::TooOld),
+        "a refused command holds nothing back"
+    );
 }
 
 #[tokio::test(start_paused = true)]
