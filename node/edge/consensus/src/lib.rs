@@ -2,6 +2,10 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+// For the files of `tests/groups` that the crate's own tests share.
+#[cfg(test)]
+extern crate self as stator_consensus;
+
 mod catch_up;
 mod check;
 mod check_quorum;
@@ -32,6 +36,8 @@ mod state;
 pub mod state_machine;
 mod status;
 mod tend;
+#[cfg(test)]
+mod tests;
 mod unsynced;
 mod wire;
 

@@ -41,3 +41,21 @@ impl Outgoing {
         self.0.lock().values().any(|(progress, until)| !progress.is_installed && now < *until)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_slowest_receiver_counts_until_it_is_forgotten() {
+        let (outgoing, second) = (Outgoing::default(), Duration::from_secs(1));
+        let progress = |index, is_installed| Progress { term: 1, last: LogPosition { term: 1, index }, is_installed };
+        let seen = |now| (outgoing.is_sending(now), outgoing.needs_after(now));
+        outgoing.note(ReplicaId(1), progress(10, false), Duration::ZERO);
+        outgoing.note(ReplicaId(1), progress(20, false), second);
+        outgoing.note(ReplicaId(2), progress(30, true), 2 * second);
+        assert_eq!(seen(KEPT_FOR), (true, Some(20)));
+        assert_eq!(seen(KEPT_FOR + second), (false, Some(30)));
+        assert_eq!(seen(KEPT_FOR + 2 * second), (false, None));
+    }
+}

@@ -1,5 +1,7 @@
 //! A log in memory: what was written, and the prefix of it that is durable. A crash goes back to that.
 
+#![allow(dead_code, reason = "the crate's own tests share this file, and use other parts of it")]
+
 use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_environment::{DiskError, Done, RaftLog, ReplicaLogState};
@@ -22,6 +24,16 @@ struct Inner {
     durable: Contents,
     /// Raised by a crash: what was under way then is never reported.
     life: u64,
+    /// What the disk says to a sync. `None`: it does it.
+    fault: Option<Fault>,
+    /// Changes that reach the log before the power fails.
+    changes_left: Option<u32>,
+}
+
+#[derive(Clone, Copy)]
+pub enum Fault {
+    Hangs,
+    Fails,
 }
 
 #[derive(Clone, Default)]
@@ -36,13 +48,28 @@ impl MemoryLog {
         let mut inner = self.0.lock();
         inner.volatile = inner.durable.clone();
         inner.life += 1;
+        (inner.fault, inner.changes_left) = (None, None);
+    }
+
+    /// Until the next crash.
+    pub fn break_syncs(&self, fault: Fault) {
+        self.0.lock().fault = Some(fault);
+    }
+
+    /// Until the next crash.
+    pub fn lose_changes_after(&self, changes: u32) {
+        self.0.lock().changes_left = Some(changes);
+    }
+
+    pub fn lose_entry(&self, replica: ReplicaId, index: u64) {
+        self.change(replica, |one| _ = one.entries.remove(&index));
     }
 
     /// What is in it now.
     pub fn copy(&self) -> MemoryLog {
         let inner = self.0.lock();
         let (volatile, durable) = (inner.volatile.clone(), inner.volatile.clone());
-        MemoryLog(Arc::new(Mutex::new(Inner { volatile, durable, life: 0 })))
+        MemoryLog(Arc::new(Mutex::new(Inner { volatile, durable, ..Inner::default() })))
     }
 
     /// Loses all that came after `copy`, as if it had never been durable.
@@ -59,13 +86,17 @@ impl MemoryLog {
 
     /// Makes all that was written until now durable, after a while.
     fn sync(&self, done: Done) {
-        let (snapshot, life) = {
+        let (snapshot, life, fault) = {
             let inner = self.0.lock();
-            (inner.volatile.clone(), inner.life)
+            (inner.volatile.clone(), inner.life, inner.fault)
         };
         let log = self.clone();
         tokio::spawn(async move {
-            tokio::time::sleep(SYNC).await;
+            match fault {
+                None => tokio::time::sleep(SYNC).await,
+                Some(Fault::Hangs) => std::future::pending().await,
+                Some(Fault::Fails) => return done(Err(DiskError::Full { action: "sync" })),
+            }
             {
                 let mut inner = log.0.lock();
                 if inner.life != life {
@@ -78,7 +109,11 @@ impl MemoryLog {
     }
 
     fn change(&self, replica: ReplicaId, change: impl FnOnce(&mut One)) {
-        change(self.0.lock().volatile.0.entry(replica).or_default());
+        let mut inner = self.0.lock();
+        if inner.changes_left != Some(0) {
+            inner.changes_left = inner.changes_left.map(|left| left - 1);
+            change(inner.volatile.0.entry(replica).or_default());
+        }
     }
 }
 

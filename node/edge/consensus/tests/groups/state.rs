@@ -1,5 +1,7 @@
 //! A state machine that keeps the list of payloads applied to it.
 
+#![allow(dead_code, reason = "the crate's own tests share this file, and use other parts of it")]
+
 use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_consensus::{Applied, Committed, LogPosition, SnapshotSink, SnapshotSource, StateMachine};
@@ -19,6 +21,8 @@ struct Inner {
     now: Rows,
     durable: Rows,
     installs: u32,
+    has_work: bool,
+    failing: Option<&'static str>,
 }
 
 /// Clones are the same state.
@@ -47,6 +51,19 @@ impl ListState {
     pub fn installs(&self) -> u32 {
         self.0.lock().installs
     }
+
+    pub fn set_work(&self, has_work: bool) {
+        self.0.lock().has_work = has_work;
+    }
+
+    /// The method of this name fails from now on.
+    pub fn fail(&self, action: &'static str) {
+        self.0.lock().failing = Some(action);
+    }
+
+    fn attempt(&self, action: &'static str) -> Result<(), DiskError> {
+        if self.0.lock().failing == Some(action) { Err(DiskError::Full { action }) } else { Ok(()) }
+    }
 }
 
 impl StateMachine for ListState {
@@ -55,6 +72,7 @@ impl StateMachine for ListState {
     }
 
     fn apply(&self, entries: Vec<Committed>) -> Result<(), DiskError> {
+        self.attempt("apply")?;
         let mut inner = self.0.lock();
         assert!(!inner.now.marked, "applied to a state that is being replaced");
         for entry in entries {
@@ -70,7 +88,12 @@ impl StateMachine for ListState {
     }
 
     fn durable(&self) -> Result<Option<LogPosition>, DiskError> {
+        self.attempt("durable")?;
         Ok(self.0.lock().durable.applied.position)
+    }
+
+    fn may_quiesce(&self) -> bool {
+        !self.0.lock().has_work
     }
 
     fn snapshot(&self) -> Result<Arc<dyn SnapshotSource>, DiskError> {
@@ -78,6 +101,7 @@ impl StateMachine for ListState {
     }
 
     fn install(&self) -> Result<Box<dyn SnapshotSink>, DiskError> {
+        self.attempt("install")?;
         let mut inner = self.0.lock();
         inner.now = Rows { marked: true, ..Rows::default() };
         inner.durable = inner.now.clone();
@@ -108,11 +132,13 @@ struct Sink {
 
 impl SnapshotSink for Sink {
     fn chunk(&mut self, piece: Bytes) -> Result<(), DiskError> {
+        self.state.attempt("chunk")?;
         self.payloads.extend(Some(piece).filter(|piece| !piece.is_empty()));
         Ok(())
     }
 
     fn finish(self: Box<Self>, applied: Applied) -> Result<(), DiskError> {
+        self.state.attempt("finish")?;
         let mut inner = self.state.0.lock();
         inner.now = Rows { applied, payloads: self.payloads, marked: false };
         inner.durable = inner.now.clone();

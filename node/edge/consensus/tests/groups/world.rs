@@ -1,6 +1,6 @@
 //! Nodes, and the network between them.
 
-use crate::{log::MemoryLog, state::ListState};
+use super::{log::MemoryLog, state::ListState};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
@@ -211,6 +211,11 @@ impl World {
         self.percents.insert(node(number), percent);
     }
 
+    /// A node's access to the network.
+    pub fn port(&self, number: u64) -> Arc<dyn Network> {
+        Arc::new(Port { node: node(number), wire: self.wire.clone() })
+    }
+
     /// Starts a node's process; its disk is what it was.
     pub fn boot(&mut self, number: u64) -> Arc<Groups> {
         let id = node(number);
@@ -221,13 +226,13 @@ impl World {
             random: Arc::new(SeededRandom(Mutex::new(self.seed * 7_919 + number))),
             tasks: tasks.clone(),
         };
+        let network = self.port(number);
         let machine = self.machines.entry(id).or_insert_with(|| Machine {
             groups: None,
             tasks: tasks.clone(),
             log: MemoryLog::default(),
             states: BTreeMap::new(),
         });
-        let network = Arc::new(Port { node: id, wire: self.wire.clone() });
         let log = Arc::new(machine.log.clone());
         let groups = Groups::new(self.settings.clone(), id, environment, network, log, &mut Registry::default());
         machine.groups = Some(groups.clone());

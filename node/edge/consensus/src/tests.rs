@@ -1,0 +1,115 @@
+//! One real replica among members that the test plays (`stage.rs`). So each message and its answer can be looked at, also those that a
+//! group of real replicas sends once in a thousand runs. Whole groups are in `tests/groups`, whose nodes, log and state are used here.
+
+#[path = "../tests/groups/log.rs"]
+mod log;
+#[path = "../tests/groups/state.rs"]
+mod state;
+#[allow(dead_code, reason = "most of it is for whole groups")]
+#[path = "../tests/groups/world.rs"]
+mod world;
+
+mod following;
+mod leading;
+mod life;
+mod members;
+mod parts;
+mod purging;
+mod quiescence;
+mod receiving;
+mod searching;
+mod stage;
+mod stored;
+
+use crate::{
+    Activity, ConsensusError, Leadership, LogPosition, ProposeError, Settings,
+    encoding::{VoteRecord, encode},
+    raft_types::{Entry, MembershipRecord, Payload, RaftMembership, log_id},
+    wire::{RequestBody, Response},
+};
+use bytes::Bytes;
+use openraft::EntryPayload;
+use stage::{ALL, APPENDS, Act, Kind, LAST, LEADER, Stage, say};
+use std::{ops::RangeInclusive, time::Duration};
+use tokio::time::Instant;
+use world::{DEADLINE, World, members, node, payload, replica, settings, wait};
+
+/// Both of the default settings.
+const NO_VOTE_MS: u64 = 1_250;
+const LEASE_MS: u64 = 600;
+/// By then a follower that ticks has missed its leader.
+const ELECTION_MS: u64 = 3_500;
+
+fn run<T>(test: impl Future<Output = T>) -> T {
+    world::simulate(1, async { tokio::time::timeout(Duration::from_secs(600), test).await.expect("the test ends") })
+}
+
+const fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+async fn pause(count_ms: u64) {
+    tokio::time::sleep(ms(count_ms)).await;
+}
+
+async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    wait(what, || holds().then_some(())).await;
+}
+
+const fn at(term: u64, index: u64) -> LogPosition {
+    LogPosition { term, index }
+}
+
+/// The vote of the replica on node `number`, once it is elected.
+const fn leader(term: u64, number: u64) -> VoteRecord {
+    VoteRecord { term, candidate: 100 + number, elected: true }
+}
+
+const fn candidate(term: u64, number: u64) -> VoteRecord {
+    VoteRecord { elected: false, ..leader(term, number) }
+}
+
+/// Who leads, as the replica on node 1 says it.
+fn led_by(term: u64, number: u64) -> Leadership {
+    Leadership { term, leader: Some((replica(number), node(number))), leads: number == 1 }
+}
+
+fn membership(voters: &[&[u64]], learners: &[u64]) -> RaftMembership {
+    let sets = voters.iter().map(|set| set.iter().map(|number| replica(*number).0).collect()).collect();
+    let nodes = voters.iter().copied().flatten().chain(learners).map(|number| (replica(*number).0, *number));
+    RaftMembership::new(sets, nodes.collect::<std::collections::BTreeMap<_, _>>()).expect("valid members")
+}
+
+fn members_entry(position: LogPosition, voters: &[u64], learners: &[u64]) -> Entry {
+    Entry { log_id: log_id(position), payload: EntryPayload::Membership(membership(&[voters], learners)) }
+}
+
+/// The payload of each entry is its index.
+fn entries(term: u64, indexes: RangeInclusive<u64>) -> Vec<Entry> {
+    let entry =
+        |index| Entry { log_id: log_id(at(term, index)), payload: EntryPayload::Normal(Payload(payload(index))) };
+    indexes.map(entry).collect()
+}
+
+fn payloads(indexes: RangeInclusive<u64>) -> Vec<Bytes> {
+    indexes.map(payload).collect()
+}
+
+fn vote_for(last: LogPosition) -> RequestBody {
+    RequestBody::Vote { last: Some(last), for_transfer: false }
+}
+
+fn quiescing() -> Settings {
+    Settings { quiesce_after_ms: Some(1_000), dormant_after_ms: Some(5_000), ..settings() }
+}
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(outcome: &Result<T, ConsensusError>) {
+    assert!(matches!(outcome, Err(ConsensusError::Refused(_))), "{outcome:?}");
+}
+
+#[track_caller]
+fn assert_sent_to<T: std::fmt::Debug>(number: u64, outcome: &Result<T, ConsensusError>) {
+    let named = Some((replica(number), node(number)));
+    assert!(matches!(outcome, Err(ConsensusError::NotLeader { leader }) if *leader == named), "{outcome:?}");
+}
