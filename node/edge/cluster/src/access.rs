@@ -217,3 +217,6 @@ impl Node {
         digests(&self.client, &self.host)
     }
 }
+
+#[cfg(test)]
+mod tests;

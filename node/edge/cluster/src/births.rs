@@ -30,3 +30,23 @@ impl Births {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{SECOND, TestClock, sleep};
+
+    #[tokio::test(start_paused = true)]
+    async fn births_go_on_from_the_latest_told_at_half_speed_until_the_clock_catches_up() {
+        let (births, clock) = (Births::default(), TestClock::new());
+        let begun_ms = clock.wall_ms();
+        // So many seconds pass and a birth is told; then the next birth. Both in milliseconds since the beginning.
+        for (seconds, told_ms, next_ms) in
+            [(1, 0, 1_000), (0, 9_000, 9_000), (2, 9_500, 10_000), (2, 12_000, 12_000), (2, 0, 13_000), (20, 0, 27_000)]
+        {
+            sleep(seconds * SECOND).await;
+            births.advance(begun_ms + told_ms, &*clock);
+            assert_eq!(births.now_ms(&*clock) - begun_ms, next_ms);
+        }
+    }
+}

@@ -99,7 +99,8 @@ impl Clock for ClusterClock {
 
 #[cfg(test)]
 mod tests {
-    use super::median;
+    use super::*;
+    use crate::testing::{SECOND, TestClock, sleep};
 
     #[test]
     fn one_clock_does_not_decide() {
@@ -108,5 +109,35 @@ mod tests {
         assert_eq!(median(vec![1, 50], Some(49)), Some(50));
         assert_eq!(median(vec![900, 50], None), Some(50));
         assert_eq!(median(vec![], Some(49)), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_of_the_cluster_runs_on_and_takes_the_place_of_a_clock_that_is_off() {
+        let machine = TestClock::new();
+        let (right, clock) = (machine.twin(), ClusterClock::new(machine.clone()));
+        clock.agree(&[clock.read()]);
+        sleep(SECOND).await;
+        for (off_ms, is_used, is_wrong) in
+            [(500, true, false), (501, false, false), (4_999, false, false), (5_000, false, true)]
+        {
+            for ahead_ms in [off_ms, -off_ms] {
+                machine.set_ahead(ahead_ms);
+                let expected_ms = if is_used { machine.wall_ms() } else { right.wall_ms() };
+                assert_eq!((clock.wall_ms(), clock.read().is_wrong()), (expected_ms, is_wrong), "{ahead_ms}");
+            }
+        }
+        clock.go_alone();
+        assert_eq!((clock.wall_ms(), clock.read().is_wrong()), (machine.wall_ms(), false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tie_goes_by_the_time_so_far_here_or_else_on_another_node() {
+        let clock = ClusterClock::new(TestClock::new());
+        let agreed = |readings: [(u64, Option<u64>); 2]| {
+            clock.agree(&readings.map(|(machine_ms, cluster_ms)| Reading { machine_ms, cluster_ms }.later(SECOND)));
+            clock.read().cluster_ms
+        };
+        assert_eq!(agreed([(100, None), (900, Some(800))]), Some(1_900));
+        assert_eq!(agreed([(100, Some(100)), (950, None)]), Some(1_950));
     }
 }

@@ -49,3 +49,6 @@ fn check_room(node: &Node, catalog: &Catalog, id: NodeId) -> Result<(), CatalogR
         None => Ok(()),
     }
 }
+
+#[cfg(test)]
+mod tests;

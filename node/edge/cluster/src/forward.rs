@@ -49,7 +49,7 @@ fn encode(forwarded: &Forwarded, left: Duration) -> Bytes {
     bytes.into()
 }
 
-fn decode(bytes: &[u8], environment: &Environment) -> Result<Forwarded, FormatError> {
+pub(crate) fn decode(bytes: &[u8], environment: &Environment) -> Result<Forwarded, FormatError> {
     let (header, rest) = stator_format::take::<Header>(bytes)?;
     let request = Request {
         id: header.id,
@@ -107,3 +107,6 @@ impl Handler for ForwardHandler {
         })
     }
 }
+
+#[cfg(test)]
+mod tests;

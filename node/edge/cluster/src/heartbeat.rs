@@ -241,3 +241,6 @@ impl Heartbeats {
         removed.keys().for_each(|node| self.host.parts.groups.node_is_dead(*node));
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -245,3 +245,6 @@ impl Host {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -66,3 +66,38 @@ impl Impairments {
         (2 * with_room.count() <= voters().count()).then_some(full)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_stops_writes_through_its_own_node_and_where_no_majority_has_room() {
+        // The voters 1, 2, ... have room (r), are full (F) or are not heard (-). Node 8 is a learner, node 9 no member.
+        for (voters, learner, own, full) in [
+            ("Frr", 'r', 1, Some(1)),
+            ("Frr", 'r', 2, None),
+            ("rFF", 'r', 1, Some(2)),
+            ("rF-", 'r', 1, Some(2)),
+            ("r--", 'F', 1, None),
+            ("rF", 'r', 1, Some(2)),
+            ("rrrFF", 'F', 1, None),
+            ("r", 'F', 8, Some(8)),
+            ("rrr", 'r', 9, None),
+            ("rFF", 'r', 9, Some(2)),
+        ] {
+            let (impairments, mut members) = (Impairments::default(), Vec::new());
+            for (id, disk) in (1..).zip(voters.chars()).chain([(8, learner), (9, 'F')]) {
+                let impairment = if disk == 'F' { Impairment::DiskFull } else { Impairment::DiskStalled };
+                impairments.heard(NodeId(id), (disk != '-').then(|| [impairment].into()));
+                let role = if id < 8 { Role::Voter } else { Role::Learner };
+                members.extend((id < 9).then_some(Member {
+                    replica: stator_item::ReplicaId(id),
+                    node: NodeId(id),
+                    role,
+                }));
+            }
+            assert_eq!(impairments.full_disk(NodeId(own), &members), full.map(NodeId), "{voters} through {own}");
+        }
+    }
+}

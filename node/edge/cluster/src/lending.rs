@@ -62,3 +62,6 @@ impl Lending {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

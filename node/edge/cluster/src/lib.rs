@@ -33,6 +33,8 @@ mod requests;
 mod router;
 mod settings;
 mod tables;
+#[cfg(test)]
+mod testing;
 mod watchdog;
 
 pub use accelerators::Accelerators;

@@ -93,3 +93,6 @@ pub(crate) fn answer(result: Result<(), ConsensusError>) -> Answer {
         Err(error) => Answer::Failed(error.to_string()),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -226,3 +226,6 @@ async fn introduce_all(client: Arc<CatalogClient>) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -189,3 +189,6 @@ fn failed(node: NodeId, answer: Option<Answer>) -> RecoveryError {
     let reason = if let Some(Answer::Failed(reason)) = answer { reason } else { "it does not answer".to_owned() };
     RecoveryError::Failed { node, reason }
 }
+
+#[cfg(test)]
+mod tests;

@@ -382,3 +382,6 @@ impl Door for Router {
         self.client.copy.catalog().routing().partition(table, token).map(|partition| partition.tokens)
     }
 }
+
+#[cfg(test)]
+mod tests;

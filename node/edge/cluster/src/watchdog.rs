@@ -91,3 +91,6 @@ impl Watchdog {
         self.heartbeats.alive().into_iter().filter(|other| rank(*other) < own).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -173,3 +173,6 @@ pub(crate) async fn wake(group: &Group, within: Duration) -> Result<(), Answer> 
         Err(error) => Err(Answer::Failed(error.to_string())),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -300,3 +300,6 @@ impl SnapshotSink for Received {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -205,3 +205,6 @@ fn own_place(catalog: &Catalog, node: NodeId) -> Option<Place> {
     let own = catalog.member_on(PartitionId::CATALOG, node)?;
     Some(Place { replica: own.replica, since: catalog.revision() })
 }
+
+#[cfg(test)]
+mod tests;
