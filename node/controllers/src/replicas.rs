@@ -385,6 +385,31 @@ mod tests {
     }
 
     #[test]
+    fn partitions_hear_of_their_own_region_and_of_lost_ones() {
+        let mut table = global(&[(1, ReplicaStatus::Active), (2, ReplicaStatus::Active)]);
+        table.lost.insert(RegionId(3));
+        // Only one that is being made again is left out at first.
+        table.replicas.get_mut(&RegionId(2)).expect("it is there").version = 3;
+        let (version, to, lost) = (table.version(), BTreeSet::from([RegionId(2)]), table.lost.clone());
+        assert_eq!(replicates(&table, RegionId(1)), [Replicate { version, region: RegionId(1), to, lost }]);
+    }
+
+    #[test]
+    fn each_partition_has_to_send_up_to_its_own_last_change() {
+        let feed = |last| RegionFeedStatus {
+            region: RegionId(2),
+            is_filled: true,
+            cursor: SequenceNumber(1),
+            last_change: SequenceNumber(last),
+            lacks_from_ms: None,
+        };
+        let feeds = [Some(vec![feed(5), feed(7)]), Some(vec![feed(3)])];
+        let last = last_changes(&feeds);
+        assert_eq!(last, [SequenceNumber(7), SequenceNumber(3)]);
+        assert!(all_feeds(&feeds, RegionId(2), |(place, feed)| feed.last_change == last[place]));
+    }
+
+    #[test]
     fn a_replica_is_active_when_all_partitions_have_sent_everything() {
         let feed = |region, is_filled| RegionFeedStatus {
             region: RegionId(region),

@@ -130,3 +130,6 @@ impl Memory {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

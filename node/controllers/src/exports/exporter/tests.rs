@@ -85,3 +85,43 @@ async fn a_file_with_other_items_is_not_taken_and_one_that_was_cut_gets_no_manif
     assert!(matches!(step(&mut exporter, &export).await, Err(Failure::Final(_))));
     assert!(!bucket.contents().keys().any(|key| key.contains("manifest")));
 }
+
+#[tokio::test]
+async fn files_are_listed_over_several_pages_and_each_must_be_there() {
+    let (bucket, mut export) = (Arc::new(MemoryObjects::new("lake")), export());
+    let mut etags = Vec::new();
+    for number in 0..=2 * stator_environment::objects::LISTED_OBJECTS_MAX {
+        etags.push(bucket.put(&manifest::data_key(&export, number), "x".into()).await.unwrap());
+        Arc::make_mut(&mut export).files.push(DataFile { items: 1, bytes: 1, md5: [0; 16] });
+    }
+    assert_eq!(exporter(&bucket, &export, 1).list(&export).await, Ok(etags));
+    // Another object of the same length takes the last one's place in the listing.
+    bucket.delete(&manifest::data_key(&export, export.files.len() - 1)).await.unwrap();
+    bucket.put(&manifest::data_key(&export, export.files.len()), "x".into()).await.unwrap();
+    assert!(matches!(exporter(&bucket, &export, 1).list(&export).await, Err(Failure::Final(_))));
+}
+
+#[tokio::test]
+async fn a_step_tells_where_it_has_ended_and_what_it_has_stored() {
+    let (bucket, export) = (Arc::new(MemoryObjects::new("lake")), export());
+    let Ok(ExportProgress::Step(first)) = step(&mut exporter(&bucket, &export, 2), &export).await else { panic!() };
+    let key = manifest::data_key(&export, 0);
+    let mut stored = bucket.contents()[&key].to_vec();
+    let file = |stored: &[u8]| Some(DataFile { items: 3, bytes: stored.len() as u64, md5: md5(stored) });
+    let to = Some(ExportPosition { partition: 0, after: Some(vec![0, 2]) });
+    assert_eq!((&first.to, first.file, first.read_bytes > 0), (&to, file(&stored), true));
+    // Another release has packed the same items otherwise: the time in the header of gzip differs.
+    stored[4] ^= 1;
+    bucket.put(&key, stored.clone().into()).await.unwrap();
+    let adopted = ExportProgress::Step(ExportStep { file: file(&stored), ..first });
+    assert_eq!(step(&mut exporter(&bucket, &export, 2), &export).await, Ok(adopted));
+}
+
+#[tokio::test]
+async fn items_that_cease_to_come_end_no_export() {
+    let (bucket, export) = (Arc::new(MemoryObjects::new("lake")), export());
+    let some = Batch { entries: vec![entry(0, 0)], next: Next::Batch };
+    let mut exporter = Exporter { batches: futures::stream::iter([Ok(some)]).boxed(), ..exporter(&bucket, &export, 1) };
+    assert!(step(&mut exporter, &export).await.is_err_and(|failure| !failure.is_lasting()));
+    assert!(bucket.contents().into_keys().eq([manifest::started_key(&export)]));
+}
