@@ -85,7 +85,10 @@ pub struct Functions {
 
 impl stator_jobs::ErrorLog for Functions {
     fn write<'a>(&'a self, _group: &'a str, stream: &'a str, lines: Vec<String>) -> BoxFuture<'a, ()> {
-        Box::pin(async move { self.world.note(|| format!("{stream}: {lines:?}")) })
+        Box::pin(async move {
+            self.world.note(|| format!("{stream}: {lines:?}"));
+            self.world.error_logs.lock().entry(stream.to_owned()).or_default().extend(lines);
+        })
     }
 }
 

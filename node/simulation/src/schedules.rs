@@ -116,6 +116,8 @@ schedules! {
     REGION_OVERFLOWS = "region-overflows", crate::regions::troubles::overflows;
     /// A table gets replicas while it is written and nodes die; later it is made again while one of them still has writes for the old one.
     REGION_COMES_AND_GOES = "region-comes-and-goes", crate::regions::troubles::comes_and_goes;
+    /// A replica is deleted, or leaves its group while it is written, when one of the other regions lacks its writes.
+    REGION_LEAVES = "region-leaves", crate::regions::troubles::leaves;
     /// A region is away for a week, while items are written and deleted on both sides.
     REGION_AWAY = "region-away", crate::regions::troubles::away;
     /// An item expires in one region, and by the clock of another it has not yet.
@@ -220,6 +222,32 @@ schedules! {
     DYING_BULK_PUTS = "dying-bulk-puts", archive::dying_bulk_puts;
     /// A bucket fails in each way for half a minute, while a table is exported to it and imported again.
     FAILING_BUCKET = "failing-bucket", archive::failing_bucket;
+    /// Each format and compression is imported, then more objects than a listing shows, and more errors than a log takes.
+    KINDS_OF_INPUT = "kinds-of-input", archive::files::imports::kinds_of_input;
+    /// The node that imports dies in the middle of an object of several chunks.
+    LONG_IMPORT = "long-import", archive::files::imports::long_import;
+    /// An import's bucket refuses or stays away, and its objects change or are too many.
+    FAILED_IMPORTS = "failed-imports", archive::files::imports::failed_imports;
+    /// Bulk puts meet each kind of record, in a table with indexes, and are asked for each kind of report.
+    REPORTS_OF_PUTS = "reports-of-puts", archive::files::puts::reports;
+    /// The node that does bulk puts dies in the middle of an object, between a report and its checkpoint.
+    LONG_PUTS = "long-puts", archive::files::puts::long_puts;
+    /// Bulk puts are slowed by their limit and by the table's capacity, are cancelled, and lose their table.
+    SLOW_PUTS = "slow-puts", archive::files::puts::slow_puts;
+    /// Bulk puts cannot unpack an object, or cannot store a report, or their manifest.
+    FAILED_PUTS = "failed-puts", archive::files::puts::failed_puts;
+    /// The changes of a period that spans two chains are exported, from the millisecond of a write on and from the next.
+    INCREMENTAL_EXPORTS = "incremental-exports", archive::files::exports::incremental;
+    /// An export's bucket refuses or stays away, its copy takes long, and a file of its chain is damaged.
+    FAILED_EXPORTS = "failed-exports", archive::files::exports::failed_exports;
+    /// A table with backups changes, its cluster gets a key, and all is deleted: the manifests follow.
+    MANIFESTS = "manifests", archive::keeping::manifests;
+    /// Restores and a backup meet damaged files.
+    DAMAGED_FILES = "damaged-files", archive::keeping::damaged_files;
+    /// Restores wait for a copy, get on bit by bit, and get nowhere.
+    SLOW_RESTORES = "slow-restores", archive::keeping::slow_restores;
+    /// A stream is disabled, and a day passes.
+    OLD_STREAM = "old-stream", archive::keeping::old_stream;
     /// A trigger's leader loses its power shortly after a call, on a table with little load: no record comes twice.
     QUIET_CRASH = "quiet-crash", triggers::quiet_crash;
     /// Functions fail for good, and the leader dies while their destinations are told.

@@ -93,6 +93,8 @@ pub struct Stores {
     pub buckets: Arc<MemoryBuckets>,
     /// For the nodes that start from now on.
     pub setup: Mutex<ArchiveSetup>,
+    /// A bucket that is named just so is refused with that.
+    pub refused: Mutex<Option<(Bucket, ObjectError)>>,
     rule: Mutex<Option<Rule>>,
     healings: watch::Sender<()>,
     /// Of the archive.
@@ -101,9 +103,9 @@ pub struct Stores {
 
 impl Stores {
     pub fn new(world: Arc<World>) -> Arc<Stores> {
-        let (buckets, setup, rule, healings, unlisted) = Default::default();
+        let (buckets, setup, refused, rule, healings, unlisted) = Default::default();
         let archive = Arc::new(MemoryObjects::new("archive"));
-        Arc::new(Stores { world, archive, buckets, setup, rule, healings, unlisted })
+        Arc::new(Stores { world, archive, buckets, setup, refused, rule, healings, unlisted })
     }
 
     /// From now on the rule says what goes wrong with each call.
@@ -157,6 +159,9 @@ struct WayToBuckets {
 
 impl Buckets for WayToBuckets {
     fn open(&self, bucket: &Bucket) -> Result<Arc<dyn Objects>, ObjectError> {
+        if let Some((_, error)) = self.stores.refused.lock().as_ref().filter(|(refused, _)| refused == bucket) {
+            return Err(error.clone());
+        }
         let objects = self.stores.buckets.open(bucket)?;
         Ok(Arc::new(Way { stores: self.stores.clone(), node: self.node, objects, unlisted: Arc::default() }))
     }

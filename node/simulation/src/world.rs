@@ -56,6 +56,8 @@ pub struct World {
     every_life: Mutex<Vec<(NodeId, Arc<Life>)>>,
     notes: Mutex<Notes>,
     calls: Mutex<BTreeMap<String, Vec<Call>>>,
+    /// The lines of the error logs of imports, by their streams.
+    pub(crate) error_logs: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
 impl World {
@@ -69,6 +71,7 @@ impl World {
             every_life: Mutex::default(),
             notes: Mutex::default(),
             calls: Mutex::default(),
+            error_logs: Mutex::default(),
         })
     }
 

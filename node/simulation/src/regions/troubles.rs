@@ -229,6 +229,45 @@ pub(crate) fn comes_and_goes(seed: u64) -> Played {
     })
 }
 
+pub(crate) fn leaves(seed: u64) -> Played {
+    play_with(seed, async |regions| {
+        regions.make_global_table().await?;
+        let is_global = || {
+            let catalog = regions.clusters[0].newest_catalog().unwrap_or_default();
+            catalog.table("table").is_some_and(|table| catalog.regions().table(table.id).is_some())
+        };
+        regions.done(0, Operation::UpdateTable, json!({"DisassociationProtectionEnabled": false})).await?;
+        sleep(A_WHILE).await;
+        regions.cut(0, 2);
+        // Only one partition has something left to send.
+        regions.put(0, "last", number(1)).await?;
+        let stays = seed % 2 == 1;
+        if stays {
+            let leave = json!({"RegionName": NAMES[0], "DisassociationMode": "WAIT_FOR_REPLICATION"});
+            regions.done(0, Operation::UpdateTable, json!({"ReplicaUpdates": [{"Disassociate": leave}]})).await?;
+        } else {
+            regions.done(0, Operation::DeleteTable, json!({})).await?;
+        }
+        sleep(A_WHILE).await;
+        if !is_global() {
+            return Err("a replica has left while a region lacks its last write".to_owned());
+        }
+        regions.lines.mend_all();
+        let by = Instant::now() + 4 * A_WHILE;
+        while is_global() {
+            if Instant::now() > by {
+                return Err("a replica never leaves".to_owned());
+            }
+            if stays {
+                regions.put(0, "busy", number((by - Instant::now()).as_millis())).await?;
+            } else {
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
+        regions.have(usize::from(!stays)..3, "last", number(1)).await
+    })
+}
+
 pub(crate) fn away(seed: u64) -> Played {
     play_with(seed, async |regions| {
         regions.make_global_table().await?;

@@ -1,7 +1,8 @@
 //! Backups and restores meet a store that fails, nodes that die or wake, and the ends of chains.
 
 mod chains;
-mod files;
+pub(super) mod files;
+pub(super) mod keeping;
 mod segments;
 mod story;
 

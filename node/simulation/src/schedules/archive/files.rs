@@ -1,5 +1,10 @@
 //! Exports, imports and bulk puts, while the node that does them dies or the store fails.
 
+pub(crate) mod exports;
+pub(crate) mod imports;
+pub(crate) mod puts;
+mod reports;
+
 use super::story::{Items, KEYS, Story, Told, ensure, small, tell};
 use crate::{
     schedules::{

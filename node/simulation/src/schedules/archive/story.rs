@@ -5,6 +5,7 @@ use crate::{
     clock::right_wall_ms,
     schedules::{
         Played,
+        asking::unequal,
         stage::{AMPLE, HOLDERS, Stage, play_prepared},
     },
     stores::{ArchiveSetup, Stores},
@@ -49,11 +50,28 @@ pub fn small() -> Settings {
     Settings { interval, dropped_kept_for, file_bytes: 128, ..Settings::default() }
 }
 
+/// For how long a job may get nowhere with [`impatient`] settings.
+pub const STALLED_MAX: Duration = Duration::from_secs(6);
+
+pub fn impatient() -> Settings {
+    Settings { stalled_max: STALLED_MAX, ..small() }
+}
+
 /// Plays a story that begins with a full table. In the end the archive comes to rest.
 pub fn tell(seed: u64, settings: Settings, told: impl AsyncFnOnce(&mut Story<'_>) -> Told) -> Played {
+    tell_with(seed, AllSettings::default(), settings, told)
+}
+
+/// The same on nodes with these settings.
+pub fn tell_with(
+    seed: u64,
+    all: AllSettings,
+    settings: Settings,
+    told: impl AsyncFnOnce(&mut Story<'_>) -> Told,
+) -> Played {
     let setup = ArchiveSetup { settings, is_encrypted: seed.is_multiple_of(2) };
     let prepare = |stores: &Stores| *stores.setup.lock() = setup;
-    play_prepared(&HOLDERS, seed, AllSettings::default(), prepare, async |stage| {
+    play_prepared(&HOLDERS, seed, all, prepare, async |stage| {
         let stores = stage.cluster.stores.clone();
         let mut story = Story { stage, stores, items: Items::new(), avoided: None, count: 0 };
         let whole = async {
@@ -67,6 +85,10 @@ pub fn tell(seed: u64, settings: Settings, told: impl AsyncFnOnce(&mut Story<'_>
 
 pub fn ensure(is_so: bool, otherwise: impl FnOnce() -> String) -> Told {
     if is_so { Ok(()) } else { Err(otherwise()) }
+}
+
+pub fn same<T: PartialEq + std::fmt::Debug>(what: &str, found: T, expected: T) -> Told {
+    unequal(what, found, expected).map_or(Ok(()), Err)
 }
 
 pub fn of_backups(call: BackupCall) -> Operation {
