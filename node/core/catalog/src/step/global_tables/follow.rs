@@ -20,6 +20,9 @@ use crate::{
 };
 use stator_item::{NodeId, TableId};
 
+/// From this format on the settings of indexes wait for those of billing. All replicas of the catalog have to take the same steps.
+const INDEXES_WAIT_FORMAT: u32 = 4;
+
 /// A table after its next step.
 pub(crate) struct Step {
     table: TableDescription,
@@ -93,7 +96,7 @@ pub(crate) fn next(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<
             Ok(true) => drop(step.taken.insert(name.clone(), version)),
             Ok(false) => {}
             Err(refused) => {
-                billing_waits |= *name == SettingName::Billing;
+                billing_waits |= *name == SettingName::Billing && catalog.format >= INDEXES_WAIT_FORMAT;
                 refusal = Some(refused);
             }
         }

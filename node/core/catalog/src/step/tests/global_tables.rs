@@ -22,7 +22,7 @@ fn region(name: &str, others: &[&str]) -> Catalog {
         account_id: "000000000000".into(),
         authority: Secret(bytes::Bytes::from_static(b"ca")),
     };
-    done(&mut catalog, Change::InitCluster { identity, node: NodeInfo { format: 3, ..node(1, 1) } });
+    done(&mut catalog, Change::InitCluster { identity, node: NodeInfo { format: 4, ..node(1, 1) } });
     for other in others {
         let (cluster_id, id) = (id(other), RegionId::of_cluster(id(other)));
         let (name, authority_pem) = ((*other).to_owned(), String::new());

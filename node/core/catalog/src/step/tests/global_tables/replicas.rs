@@ -90,7 +90,7 @@ fn a_new_replica_is_its_source_without_what_is_each_regions_own() {
         done(&mut home, change);
     }
     for number in 2..=4 {
-        done(&mut away, Change::AddNode { node: NodeInfo { format: 3, ..node(number, 1) }, token: None });
+        done(&mut away, Change::AddNode { node: NodeInfo { format: 4, ..node(number, 1) }, token: None });
     }
     let (description, partitions, avoid) = (Box::new(described(&home)), Some(2), vec![NodeId(2)]);
     let merge = GlobalTableChange::MergeReplicas { known: known(&home), description, partitions, avoid };

@@ -233,7 +233,7 @@ fn a_table_says_when_it_has_followed() {
 fn an_index_that_follows_is_placed_as_its_region_says() {
     let (_, mut away) = having_heard(spec("t"), [global_indexes::add("i")]);
     for number in 2..=4 {
-        done(&mut away, Change::AddNode { node: NodeInfo { format: 3, ..node(number, 1) }, token: None });
+        done(&mut away, Change::AddNode { node: NodeInfo { format: 4, ..node(number, 1) }, token: None });
     }
     for (partitions, count) in [(None, 4), (Some(2), 2)] {
         let (mut away, table, avoid) = (away.clone(), table_id(&away), vec![NodeId(2)]);
