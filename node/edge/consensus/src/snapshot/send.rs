@@ -115,7 +115,8 @@ impl Sender<'_> {
     /// Sends the entries that the log has now after `last`, until fewer than `at_least` are left. `false`: the receiver takes none, as
     /// programs of cluster format 2 do.
     async fn send_entries(&self, last: &mut LogPosition, at_least: u64) -> Sent<bool> {
-        let end = self.replica.log().summary().map_err(disk)?.last.unwrap_or(0);
+        // A log that is purged to its end has no last entry, but it has an end.
+        let end = self.replica.log().last().map_err(disk)?.map_or(0, |end| end.index);
         while last.index + at_least <= end {
             let entries = self.entries_after(*last)?;
             let sent =

@@ -222,17 +222,20 @@ fn many_entries_go_between_the_pieces_unless_the_receiver_takes_none() {
 
 #[test]
 fn a_snapshot_is_begun_again_if_there_is_no_room_for_what_is_written_meanwhile() {
-    for (spare_entries, is_short_of_space) in [(2, false), (200, true)] {
+    // Without one more entry the log is purged to its end.
+    for (spare_entries, is_short_of_space, more) in [(2, false, 1), (200, true, 1), (200, true, 0)] {
         run(async {
             let stage = sending(spare_entries, Kind::Piece, Act::Late(1_000)).await;
             let (first, _) = transfer_and_number(&stage.first(Kind::Piece).await);
             stage.world.groups(1).set_short_of_space(is_short_of_space);
             write_durably(&stage, 10).await;
-            stage.write(1).await;
+            if more > 0 {
+                stage.write(1).await;
+            }
             assert_eq!(purged(&stage).await, Some(16));
             stage.on(&[3], ALL, Act::Obey);
-            stage.matched(3, 17).await;
-            assert_eq!(numbers(&stage), (0..=4).chain(0..=16).collect::<Vec<_>>());
+            stage.matched(3, 16 + more).await;
+            assert_eq!(numbers(&stage), (0..=4).chain(0..=15 + more).collect::<Vec<_>>());
             assert_ne!(transfer_and_number(&stage.heard(&[Kind::Piece])[5]).0, first);
         });
     }
