@@ -37,25 +37,24 @@ impl Story<'_> {
         let is_whole = self.chains().iter().any(|chain| chain.id == id && chain.failure.is_none());
         ensure(!is_whole, || format!("chain {id} goes on, though its files were found damaged"))
     }
+}
 
-    async fn manifest(&self, chain: &Chain, backup: Option<JobId>) -> Told<Manifest> {
-        let node = self.stage.cluster.node(HOLDERS[0]).ok_or("the first node is down")?;
-        let store = self.stores.open(HOLDERS[0], &node).store.clone();
-        let manifest =
-            store.manifest(&Folder::from(chain).manifest(backup)).await.map_err(|error| error.to_string())?;
-        let told = (manifest.chain, manifest.is_continuous, manifest.from_ms, &manifest.key);
-        same("a manifest is of", told, (chain.id, chain.is_continuous, chain.from_ms, &chain.key))?;
-        Ok(manifest)
-    }
+async fn manifest_of(story: &Story<'_>, chain: &Chain, backup: Option<JobId>) -> Told<Manifest> {
+    let node = story.stage.cluster.node(HOLDERS[0]).ok_or("the first node is down")?;
+    let store = story.stores.open(HOLDERS[0], &node).store.clone();
+    let manifest = store.manifest(&Folder::from(chain).manifest(backup)).await.map_err(|error| error.to_string())?;
+    let told = (manifest.chain, manifest.is_continuous, manifest.from_ms, &manifest.key);
+    same("a manifest is of", told, (chain.id, chain.is_continuous, chain.from_ms, &chain.key))?;
+    Ok(manifest)
+}
 
-    /// A restore fails, and its table goes. Gives the time that this took.
-    async fn restore_fails(&self, source: &Source) -> Told<Duration> {
-        let (begun, name) = (self.stage.now(), self.begin_restore(source).await?);
-        self.until("the end of a restore's table", |story| story.catalog().table(&name).is_none()).await?;
-        let has_reason = self.catalog().archive.restores.values().any(|restore| restore.failure.is_some());
-        ensure(has_reason, || "a restore has failed without a reason".to_owned())?;
-        Ok(self.stage.now() - begun)
-    }
+/// A restore fails, and its table goes. Gives the time that this took.
+async fn restore_fails(story: &Story<'_>, source: &Source) -> Told<Duration> {
+    let (begun, name) = (story.stage.now(), story.begin_restore(source).await?);
+    story.until("the end of a restore's table", |story| story.catalog().table(&name).is_none()).await?;
+    let has_reason = story.catalog().archive.restores.values().any(|restore| restore.failure.is_some());
+    ensure(has_reason, || "a restore has failed without a reason".to_owned())?;
+    Ok(story.stage.now() - begun)
 }
 
 pub(crate) fn manifests(seed: u64) -> Played {
@@ -74,7 +73,7 @@ pub(crate) fn manifests(seed: u64) -> Played {
             .await;
         sleep(Duration::from_secs(3)).await;
         let (catalog, chain) = (story.catalog(), story.chains()[0].clone());
-        let (manifest, now) = (story.manifest(&chain, None).await?, catalog.table(Stage::TABLE).ok_or("no table")?);
+        let (manifest, now) = (manifest_of(story, &chain, None).await?, catalog.table(Stage::TABLE).ok_or("no table")?);
         let table = TableDescription { tags: [].into(), status: manifest.table.status, ..TableDescription::clone(now) };
         let places = catalog.routing().partitions(table.id).map(|partition| (partition.id.0, partition.tokens.first.0));
         same(
@@ -84,12 +83,13 @@ pub(crate) fn manifests(seed: u64) -> Played {
         )?;
         same("the chain's manifest has", (manifest.table, manifest.backup), (table, None))?;
         let backup = catalog.archive.backups.values().next().ok_or("no backup")?;
-        let (manifest, at_ms) = (story.manifest(&chain, Some(backup.id)).await?, backup.moment.ok_or("no cut")?.at_ms);
+        let (manifest, at_ms) =
+            (manifest_of(story, &chain, Some(backup.id)).await?, backup.moment.ok_or("no cut")?.at_ms);
         let label = BackupLabel { id: backup.id.to_string(), name: backup.name.clone(), kind: backup.kind, at_ms };
         same("the backup's manifest has", (&manifest.table, manifest.backup), (&*backup.table, Some(label)))?;
         story.call(BackupCall::Delete { arn }).await?;
         story.until("the end of a backup", |story| story.catalog().archive.backups.is_empty()).await?;
-        ensure(story.manifest(&chain, Some(backup.id)).await.is_err(), || {
+        ensure(manifest_of(story, &chain, Some(backup.id)).await.is_err(), || {
             "a deleted backup has a manifest".to_owned()
         })?;
 
@@ -128,7 +128,7 @@ pub(crate) fn damaged_files(seed: u64) -> Played {
         let (arn, _) = story.backup(BackupCall::Create).await?;
         for source in [story.available(&arn).await?, Source::Latest] {
             let chain = story.damage().await;
-            story.restore_fails(&source).await?;
+            restore_fails(story, &source).await?;
             story.has_broken(chain)?;
             story
                 .until("the next chain", |story| {
@@ -182,7 +182,7 @@ pub(crate) fn slow_restores(seed: u64) -> Played {
         story.holds(&name.unwrap_or_default(), &[&story.items]).await?;
 
         story.stores.trouble(|call| call.key.contains("/copy-").then_some(Trouble::Away));
-        let took = story.restore_fails(&Source::Latest).await?;
+        let took = restore_fails(story, &Source::Latest).await?;
         story.stores.heal();
         ensure((STALLED_MAX..3 * STALLED_MAX).contains(&took), || format!("a restore is given up after {took:?}"))
     })

@@ -78,14 +78,12 @@ impl Files {
     }
 }
 
-impl Story<'_> {
-    async fn is_stored(&self) -> Told {
-        unrest(&self.stage.cluster).await.map_or(Ok(()), Err)
-    }
+async fn is_stored(story: &Story<'_>) -> Told {
+    unrest(&story.stage.cluster).await.map_or(Ok(()), Err)
+}
 
-    fn stall_writes(&self) {
-        self.stores.trouble(|call| call.is_write.then_some(Trouble::Stalled));
-    }
+fn stall_writes(story: &Story<'_>) {
+    story.stores.trouble(|call| call.is_write.then_some(Trouble::Stalled));
 }
 
 pub(in crate::schedules) fn segments(seed: u64) -> Played {
@@ -100,9 +98,9 @@ pub(in crate::schedules) fn segments(seed: u64) -> Played {
         // Leaders spread, and a new one may store again what its predecessor has.
         sleep(20 * SECOND).await;
         story.recover().await?;
-        story.is_stored().await?;
+        is_stored(story).await?;
         let (files, begun_ms) = (Files::of(story), story.now_ms());
-        story.stall_writes();
+        stall_writes(story);
         story.write(2 * KEYS).await?;
         sleep(3 * SECOND).await;
         let behind = backlog(&story.stage.cluster, "archive");
@@ -112,7 +110,7 @@ pub(in crate::schedules) fn segments(seed: u64) -> Played {
         story.write(KEYS).await?;
         story.stores.heal();
         story.available(&arn).await?;
-        story.is_stored().await?;
+        is_stored(story).await?;
         // The partition that is not written has to settle the moment as well.
         story.write(1).await?;
         sleep(3 * SECOND).await;
@@ -204,12 +202,12 @@ async fn plant(story: &Story<'_>, files: &Files, other: Other) -> Told<String> {
 /// Has the leader find these segments when it has stored its own.
 async fn meet(story: &mut Story<'_>, others: &[Other], is_fork: bool) -> Told {
     story.recover().await?;
-    story.is_stored().await?;
+    is_stored(story).await?;
     let files = Files::of(story);
     let log = files.folder.log(story.catalog().routing().partition(story.stage.table, Token(0)).ok_or("none")?.id.0);
     let stored =
         |story: &Story<'_>| story.stores.archive.contents().into_keys().filter(|key| key.starts_with(&log)).count();
-    story.stall_writes();
+    stall_writes(story);
     story.write(KEYS).await?;
     let mut keys = Vec::new();
     for other in others {
@@ -223,7 +221,7 @@ async fn meet(story: &mut Story<'_>, others: &[Other], is_fork: bool) -> Told {
     let found = [is_marked, is_broken, stored(story) == before];
     ensure(found == [is_fork; 3], || format!("{others:?}: marked, broken, and without the leader's own: {found:?}"))?;
     if !is_fork {
-        story.is_stored().await?;
+        is_stored(story).await?;
         for key in keys {
             files.store.objects.delete(&key).await.map_err(|error| error.to_string())?;
         }
@@ -248,7 +246,7 @@ pub(in crate::schedules) fn forks(seed: u64) -> Played {
         }
         // A cluster that has gone back to older data finds it out at its start, also if nobody writes.
         story.recover().await?;
-        story.is_stored().await?;
+        is_stored(story).await?;
         let files = Files::of(story);
         plant(story, &files, Other::Beyond).await?;
         story.start_all_again(0).await?;

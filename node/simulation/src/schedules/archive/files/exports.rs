@@ -20,35 +20,33 @@ use stator_workloads::backup_wire::BackupCall;
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 
-impl Story<'_> {
-    /// Exports the table as it is now, under a prefix of its own, and waits for the end.
-    async fn export(&self, request: ExportRequest) -> Told<Arc<Export>> {
-        let (table, bucket, token) = (Stage::TABLE.to_owned(), BUCKET.to_owned(), self.token());
-        let request = ExportRequest { table, bucket, prefix: Some(token.clone()), token, ..request };
-        let node = self.stage.cluster.node(self.controller().await?).ok_or("it has just died")?;
-        let start = ExportChange::Start { request, number: 0, cut_ms: node.environment().clock.wall_ms() };
-        let outcome = node.change(Change::Export(Box::new(start)), node.deadline(AMPLE)).await;
-        let Ok(Outcome::Export(export)) = outcome else { return Err(format!("no export begins: {outcome:?}")) };
-        let ended = || self.catalog().exports.get(export.id, 0).filter(|now| now.ended_ms().is_some()).cloned();
-        self.until("an export's end", |_| ended().is_some()).await?;
-        Ok(ended().expect("it was just seen"))
-    }
+/// Exports the table as it is now, under a prefix of its own, and waits for the end.
+async fn export(story: &Story<'_>, request: ExportRequest) -> Told<Arc<Export>> {
+    let (table, bucket, token) = (Stage::TABLE.to_owned(), BUCKET.to_owned(), story.token());
+    let request = ExportRequest { table, bucket, prefix: Some(token.clone()), token, ..request };
+    let node = story.stage.cluster.node(story.controller().await?).ok_or("it has just died")?;
+    let start = ExportChange::Start { request, number: 0, cut_ms: node.environment().clock.wall_ms() };
+    let outcome = node.change(Change::Export(Box::new(start)), node.deadline(AMPLE)).await;
+    let Ok(Outcome::Export(export)) = outcome else { return Err(format!("no export begins: {outcome:?}")) };
+    let ended = || story.catalog().exports.get(export.id, 0).filter(|now| now.ended_ms().is_some()).cloned();
+    story.until("an export's end", |_| ended().is_some()).await?;
+    Ok(ended().expect("it was just seen"))
+}
 
-    /// The lines of an incremental export, in the order of their keys.
-    async fn changes_from(&self, from_ms: u64) -> Told<Vec<Json>> {
-        let incremental = Some(Incremental { from_ms, view: ExportView::NewAndOldImages });
-        let export = self.export(ExportRequest { incremental, ..ExportRequest::default() }).await?;
-        same("chains that are read", export.chains.len(), 2)?;
-        let mut lines = self.lines([&format!("{}/", export.request.token), ".json.gz"]);
-        lines.sort_by_key(|line| line["Keys"].to_string());
-        Ok(lines)
-    }
+/// The lines of an incremental export, in the order of their keys.
+async fn changes_from(story: &Story<'_>, from_ms: u64) -> Told<Vec<Json>> {
+    let incremental = Some(Incremental { from_ms, view: ExportView::NewAndOldImages });
+    let export = export(story, ExportRequest { incremental, ..ExportRequest::default() }).await?;
+    same("chains that are read", export.chains.len(), 2)?;
+    let mut lines = story.lines([&format!("{}/", export.request.token), ".json.gz"]);
+    lines.sort_by_key(|line| line["Keys"].to_string());
+    Ok(lines)
+}
 
-    /// The failure's code; `None`: the export is completed.
-    async fn export_fails(&self, request: ExportRequest) -> Told<Option<String>> {
-        let export = self.export(request).await?;
-        Ok(if let ExportState::Failed { code, .. } = &export.state { Some(code.clone()) } else { None })
-    }
+/// The failure's code; `None`: the export is completed.
+async fn export_fails(story: &Story<'_>, request: ExportRequest) -> Told<Option<String>> {
+    let export = export(story, request).await?;
+    Ok(if let ExportState::Failed { code, .. } = &export.state { Some(code.clone()) } else { None })
 }
 
 pub(crate) fn incremental(seed: u64) -> Played {
@@ -64,7 +62,7 @@ pub(crate) fn incremental(seed: u64) -> Played {
         story.until("the end of the first chain", |story| story.chains()[0].until_ms().is_some()).await?;
         story.write(1).await?;
         sleep(Duration::from_secs(1)).await;
-        let changes = story.changes_from(from_ms).await?;
+        let changes = changes_from(story, from_ms).await?;
         let brief =
             |line: &Json| json!([line["Keys"]["pk"]["S"], line["OldImage"]["n"]["N"], line["NewImage"]["n"]["N"]]);
         let expected = (1..=6)
@@ -73,8 +71,8 @@ pub(crate) fn incremental(seed: u64) -> Played {
         let micros =
             changes[0]["Metadata"]["WriteTimestampMicros"]["N"].as_str().and_then(|text| text.parse::<u64>().ok());
         let first_ms = micros.ok_or("a change has no time")? / 1_000;
-        same("from the first write on", story.changes_from(first_ms).await?, changes.clone())?;
-        same("behind it", &story.changes_from(first_ms + 1).await?[..], &changes[1..])
+        same("from the first write on", changes_from(story, first_ms).await?, changes.clone())?;
+        same("behind it", &changes_from(story, first_ms + 1).await?[..], &changes[1..])
     })
 }
 
@@ -83,7 +81,7 @@ pub(crate) fn failed_exports(seed: u64) -> Played {
         story.stores.buckets.make(BUCKET);
         let ends = async |request, code: Option<&str>, is_late: bool| {
             let begun = story.stage.now();
-            same("an export fails with", story.export_fails(request).await?.as_deref(), code)?;
+            same("an export fails with", export_fails(story, request).await?.as_deref(), code)?;
             let took = story.stage.now() - begun;
             ensure((took >= STALLED_MAX) == is_late, || format!("{code:?} comes after {took:?}"))
         };

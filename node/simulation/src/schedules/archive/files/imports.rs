@@ -31,43 +31,37 @@ fn zstd(text: &str) -> Vec<u8> {
     [&[0x28, 0xb5, 0x2f, 0xfd, 0x20, text.len() as u8], &block[..3], text.as_bytes()].concat()
 }
 
-impl Story<'_> {
-    /// Waits for an import's end, and gives the objects and indexes of the errors in its log.
-    async fn imported(&self, import: Json, expected: Json) -> Told<Vec<(String, u64)>> {
-        self.ends((Api::DescribeImport, import.clone()), expected).await?;
-        let id = import["ImportArn"].as_str().and_then(|arn| arn.rsplit('/').next()).unwrap_or_default();
-        let lines = self.stage.cluster.world.error_logs.lock().remove(&format!("{id}/error")).unwrap_or_default();
-        let place = |line: &String| {
-            let line: Json = serde_json::from_str(line).expect("lines are JSON");
-            let pointer = &line["itemS3Pointer"];
-            same("an error is of", [&line["importArn"], &pointer["bucket"]], [&import["ImportArn"], &json!(BUCKET)])?;
-            Ok((
-                pointer["key"].as_str().unwrap_or_default().to_owned(),
-                pointer["itemIndex"].as_u64().unwrap_or(u64::MAX),
-            ))
-        };
-        lines.iter().map(place).collect()
-    }
+/// Waits for an import's end, and gives the objects and indexes of the errors in its log.
+async fn imported(story: &Story<'_>, import: Json, expected: Json) -> Told<Vec<(String, u64)>> {
+    story.ends((Api::DescribeImport, import.clone()), expected).await?;
+    let id = import["ImportArn"].as_str().and_then(|arn| arn.rsplit('/').next()).unwrap_or_default();
+    let lines = story.stage.cluster.world.error_logs.lock().remove(&format!("{id}/error")).unwrap_or_default();
+    let place = |line: &String| {
+        let line: Json = serde_json::from_str(line).expect("lines are JSON");
+        let pointer = &line["itemS3Pointer"];
+        same("an error is of", [&line["importArn"], &pointer["bucket"]], [&import["ImportArn"], &json!(BUCKET)])?;
+        Ok((pointer["key"].as_str().unwrap_or_default().to_owned(), pointer["itemIndex"].as_u64().unwrap_or(u64::MAX)))
+    };
+    lines.iter().map(place).collect()
+}
 
-    /// Imports into a table with indexes of `n` and `s`. The first must have the item "a" with 1 at the end, and no other.
-    async fn imports_one(&self, source: Json, expected: Json) -> Told<Vec<(String, u64)>> {
-        let name = self.target();
-        let index = |key| json!({"IndexName": format!("by-{key}"), "KeySchema": keys(&[key]), "Projection": {"ProjectionType": "ALL"}});
-        let table = json!({
-            "TableName": name, "BillingMode": "PAY_PER_REQUEST", "KeySchema": keys(&["pk"]),
-            "AttributeDefinitions": attributes(&[("pk", "S"), ("n", "N"), ("s", "S")]),
-            "GlobalSecondaryIndexes": [index("n"), index("s")],
-        });
-        let request = with(source, json!({"TableCreationParameters": table, "ClientToken": self.token()}));
-        let begun = done(self.stage, Api::ImportTable, request).await;
-        let errors =
-            self.imported(json!({"ImportArn": begun["ImportTableDescription"]["ImportArn"]}), expected).await?;
-        let status = self.catalog().table(&name).map(|table| table.status);
-        same("at the end the table is", status, Some(TableStatus::Active))?;
-        let index = done(self.stage, Api::Scan, json!({"TableName": name, "IndexName": "by-n"})).await;
-        same("the index has", &index["Items"], &json!([{"pk": {"S": "a"}, "n": number(1)}]))?;
-        Ok(errors)
-    }
+/// Imports into a table with indexes of `n` and `s`. The first must have the item "a" with 1 at the end, and no other.
+async fn imports_one(story: &Story<'_>, source: Json, expected: Json) -> Told<Vec<(String, u64)>> {
+    let name = story.target();
+    let index = |key| json!({"IndexName": format!("by-{key}"), "KeySchema": keys(&[key]), "Projection": {"ProjectionType": "ALL"}});
+    let table = json!({
+        "TableName": name, "BillingMode": "PAY_PER_REQUEST", "KeySchema": keys(&["pk"]),
+        "AttributeDefinitions": attributes(&[("pk", "S"), ("n", "N"), ("s", "S")]),
+        "GlobalSecondaryIndexes": [index("n"), index("s")],
+    });
+    let request = with(source, json!({"TableCreationParameters": table, "ClientToken": story.token()}));
+    let begun = done(story.stage, Api::ImportTable, request).await;
+    let errors = imported(story, json!({"ImportArn": begun["ImportTableDescription"]["ImportArn"]}), expected).await?;
+    let status = story.catalog().table(&name).map(|table| table.status);
+    same("at the end the table is", status, Some(TableStatus::Active))?;
+    let index = done(story.stage, Api::Scan, json!({"TableName": name, "IndexName": "by-n"})).await;
+    same("the index has", &index["Items"], &json!([{"pk": {"S": "a"}, "n": number(1)}]))?;
+    Ok(errors)
 }
 
 pub(crate) fn kinds_of_input(seed: u64) -> Played {
@@ -76,17 +70,17 @@ pub(crate) fn kinds_of_input(seed: u64) -> Played {
             |bytes: usize| json!({"ImportStatus": "COMPLETED", "ImportedItemCount": 1, "ProcessedSizeBytes": bytes});
         story.store("csv/0", "1;a\n").await;
         let options = json!({"InputFormatOptions": {"Csv": {"Delimiter": ";", "HeaderList": ["n", "pk"]}}});
-        story.imports_one(with(source("CSV", "NONE", "csv/"), options), whole(4)).await?;
+        imports_one(story, with(source("CSV", "NONE", "csv/"), options), whole(4)).await?;
         let ion = r#"$ion_1_0 {Item:{pk:"a",n:1.}}"#;
         story.store("ion/0", zstd(ion)).await;
-        story.imports_one(source("ION", "ZSTD", "ion/"), whole(ion.len())).await?;
+        imports_one(story, source("ION", "ZSTD", "ion/"), whole(ion.len())).await?;
 
         // What is not packed, a key that is too long for its index, and text that breaks off.
         let records = text([record("a", json!({"n": number(1)})), record("b", json!({"s": {"S": "s".repeat(3_000)}}))]);
         story.store("json/0", records.clone()).await;
         story.store("json/1", gzip((records + "{]").as_bytes())).await;
         let counts = json!({"FailureCode": "ItemValidationError", "ImportedItemCount": 1, "ErrorCount": 3});
-        let errors = story.imports_one(source("DYNAMODB_JSON", "GZIP", "json/"), counts).await?;
+        let errors = imports_one(story, source("DYNAMODB_JSON", "GZIP", "json/"), counts).await?;
         same(
             "the log has",
             errors,
@@ -98,10 +92,10 @@ pub(crate) fn kinds_of_input(seed: u64) -> Played {
                 .store(&format!("many/{object:04}"), if object < LISTED_OBJECTS_MAX { "" } else { "pk,n\na,1\n" })
                 .await;
         }
-        story.imports_one(source("CSV", "NONE", "many/"), whole(9)).await?;
+        imports_one(story, source("CSV", "NONE", "many/"), whole(9)).await?;
 
         story.store("wrong/0", format!("pk,n\n{}a,1\n", ",1\n".repeat(10_050))).await;
-        let errors = story.imports_one(source("CSV", "NONE", "wrong/"), json!({"ErrorCount": 10_050})).await?;
+        let errors = imports_one(story, source("CSV", "NONE", "wrong/"), json!({"ErrorCount": 10_050})).await?;
         ensure(errors.iter().map(|(_, index)| *index).eq(0..10_000), || format!("the log has {} errors", errors.len()))
     })
 }
@@ -119,7 +113,7 @@ pub(crate) fn long_import(seed: u64) -> Played {
         }
         story.lose_controller(Duration::ZERO).await?;
         let counts = json!({"ImportedItemCount": 84, "ErrorCount": 21, "ProcessedSizeBytes": bytes});
-        same("the log has", story.imported(import, counts).await?, invalid_of_long())?;
+        same("the log has", imported(story, import, counts).await?, invalid_of_long())?;
         same("items", story.read(&name).await?.len(), 84)
     })
 }
@@ -127,7 +121,7 @@ pub(crate) fn long_import(seed: u64) -> Played {
 pub(crate) fn failed_imports(seed: u64) -> Played {
     tell(seed, impatient(), async |story| {
         let fails = async |(name, import): (String, Json), code: &str| {
-            story.imported(import, json!({"FailureCode": code})).await?;
+            imported(story, import, json!({"FailureCode": code})).await?;
             story.stores.heal();
             ensure(story.catalog().table(&name).is_none(), || format!("the table stays after {code}"))
         };

@@ -48,40 +48,37 @@ fn key_in(arn: &Json) -> String {
     arn.as_str().unwrap_or_default().replace(&format!("arn:aws:s3:::{BUCKET}/"), "")
 }
 
-impl Story<'_> {
-    /// From `in/` into the table with all reports, unless `more` says otherwise.
-    async fn start_puts(&self, more: Json) -> Json {
-        let usual = with(input("in/", "NONE"), output(&KINDS, json!({})));
-        let request = with(with(usual, json!({"TableName": Stage::TABLE, "ClientToken": self.token()})), more);
-        let begun = done(self.stage, Api::StartBulkPutItems, request).await;
-        json!({"BulkOperationArn": begun["BulkOperationDescription"]["BulkOperationArn"]})
-    }
+/// From `in/` into the table with all reports, unless `more` says otherwise.
+async fn start_puts(story: &Story<'_>, more: Json) -> Json {
+    let usual = with(input("in/", "NONE"), output(&KINDS, json!({})));
+    let request = with(with(usual, json!({"TableName": Stage::TABLE, "ClientToken": story.token()})), more);
+    let begun = done(story.stage, Api::StartBulkPutItems, request).await;
+    json!({"BulkOperationArn": begun["BulkOperationDescription"]["BulkOperationArn"]})
+}
 
-    async fn puts_end(&self, puts: &Json, expected: Json) -> Told<Json> {
-        self.ends((Api::DescribeBulkOperation, puts.clone()), expected).await
-    }
+async fn puts_end(story: &Story<'_>, puts: &Json, expected: Json) -> Told<Json> {
+    story.ends((Api::DescribeBulkOperation, puts.clone()), expected).await
+}
 
-    fn report(&self, puts: &Json, name: &str) -> Vec<Json> {
-        let id = puts["BulkOperationArn"].as_str().and_then(|arn| arn.rsplit('/').next()).unwrap_or_default();
-        self.lines([id, name])
-    }
+fn report(story: &Story<'_>, puts: &Json, name: &str) -> Vec<Json> {
+    let id = puts["BulkOperationArn"].as_str().and_then(|arn| arn.rsplit('/').next()).unwrap_or_default();
+    story.lines([id, name])
+}
 
-    /// Of each line: object, index, new and old image.
-    fn reported(&self, puts: &Json, kind: &str) -> Json {
-        let brief = |line: &Json| {
-            let place = &line["itemLocation"];
-            json!([key_in(&place["inputSourceArn"]), place["itemIndex"], line["newImage"], line["oldImage"]])
-        };
-        self.report(puts, kind).iter().map(brief).collect()
-    }
+/// Of each line: object, index, new and old image.
+fn reported(story: &Story<'_>, puts: &Json, kind: &str) -> Json {
+    let brief = |line: &Json| {
+        let place = &line["itemLocation"];
+        json!([key_in(&place["inputSourceArn"]), place["itemIndex"], line["newImage"], line["oldImage"]])
+    };
+    report(story, puts, kind).iter().map(brief).collect()
+}
 
-    /// Of each object: key, status and ranges.
-    fn processed(&self, puts: &Json) -> Json {
-        let brief = |line: &Json| {
-            json!([key_in(&line["inputSourceArn"]), line["fileProcessingStatus"], line["processedRanges"]])
-        };
-        self.report(puts, "manifest-files.json").iter().map(brief).collect()
-    }
+/// Of each object: key, status and ranges.
+fn processed(story: &Story<'_>, puts: &Json) -> Json {
+    let brief =
+        |line: &Json| json!([key_in(&line["inputSourceArn"]), line["fileProcessingStatus"], line["processedRanges"]]);
+    report(story, puts, "manifest-files.json").iter().map(brief).collect()
 }
 
 pub(crate) fn reports(seed: u64) -> Played {
@@ -113,7 +110,7 @@ pub(crate) fn reports(seed: u64) -> Played {
             for (key, text) in ["in/0", "in/1"].into_iter().zip(objects) {
                 story.store(key, text).await;
             }
-            let puts = story.start_puts(with(json!({"TableName": "indexed"}), output(kinds, json!({})))).await;
+            let puts = start_puts(story, with(json!({"TableName": "indexed"}), output(kinds, json!({})))).await;
             let billed = |writes: u64| json!({"BulkPutBytes": 1_024 * writes});
             let indexes =
                 json!({"LocalSecondaryIndexes": {"by-m": billed(1)}, "GlobalSecondaryIndexes": {"by-h": billed(1)}});
@@ -122,13 +119,13 @@ pub(crate) fn reports(seed: u64) -> Played {
                 "BulkOperationStatus": "COMPLETED_WITH_ERRORS", "ProcessedItemCount": 14, "FailedItemCount": 3,
                 "ProcessedInputBytes": bytes, "TotalInputBytes": bytes, "BulkOperationUsage": [usage],
             });
-            story.puts_end(&puts, counts).await?;
+            puts_end(story, &puts, counts).await?;
             let asked = |kind, lines| if kinds.contains(&KINDS[kind]) { lines } else { json!([]) };
             let errors = json!([["in/0", 9, null, null], ["in/0", 10, null, null], ["in/1", null, null, null]]);
-            same("errors", story.reported(&puts, "/errors/"), asked(0, errors))?;
-            same("failed conditions", story.reported(&puts, "/condition-"), asked(1, json!([["in/0", 8, new, old]])))?;
+            same("errors", reported(story, &puts, "/errors/"), asked(0, errors))?;
+            same("failed conditions", reported(story, &puts, "/condition-"), asked(1, json!([["in/0", 8, new, old]])))?;
             let objects = json!([["in/0", "FULLY_PROCESSED", [[0, 11]]], ["in/1", "PARTIALLY_PROCESSED", [[0, 0]]]]);
-            same("the manifest", story.processed(&puts), objects)?;
+            same("the manifest", processed(story, &puts), objects)?;
         }
         Ok(())
     })
@@ -145,18 +142,18 @@ pub(crate) fn long_puts(seed: u64) -> Played {
             met.fetch_or(is_third, Ordering::Relaxed);
             if call.is_write { is_third.then_some(Trouble::Stalled) } else { reads(call) }
         });
-        let puts = story.start_puts(output(&KINDS, json!({"S3KeyPrefix": "in/out"}))).await;
+        let puts = start_puts(story, output(&KINDS, json!({"S3KeyPrefix": "in/out"}))).await;
         story.until("the third report", |_| is_met.load(Ordering::Relaxed)).await?;
         let controller = story.controller().await?;
         story.stage.cluster.crash(controller);
         story.stores.heal();
         story.stage.cluster.start(controller).await?;
         let counts = json!({"ProcessedItemCount": 105, "FailedItemCount": 21, "ProcessedInputBytes": bytes});
-        story.puts_end(&puts, counts).await?;
+        puts_end(story, &puts, counts).await?;
         let errors = invalid_of_long().into_iter().map(|(key, index)| json!([key, index, null, null]));
-        same("errors", story.reported(&puts, "/errors/"), errors.collect())?;
+        same("errors", reported(story, &puts, "/errors/"), errors.collect())?;
         let whole = |key, last| json!([key, "FULLY_PROCESSED", [[0, last]]]);
-        same("the manifest", story.processed(&puts), json!([whole("in/0", 4), whole("in/1", 89), whole("in/2", 9)]))?;
+        same("the manifest", processed(story, &puts), json!([whole("in/0", 4), whole("in/1", 89), whole("in/2", 9)]))?;
         same("items", story.read(Stage::TABLE).await?.len(), story.items.len() + 84)
     })
 }
@@ -172,24 +169,24 @@ pub(crate) fn slow_puts(seed: u64) -> Played {
             story.store(&format!("in/{object:02}"), records.clone()).await;
         }
         let limit = with(json!({"MaxWriteRequestUnits": 1_024}), output(&KINDS[..1], json!({})));
-        let (puts, begun) = (story.start_puts(limit.clone()).await, story.stage.now());
-        story.puts_end(&puts, json!({"BulkOperationStatus": "COMPLETED"})).await?;
+        let (puts, begun) = (start_puts(story, limit.clone()).await, story.stage.now());
+        puts_end(story, &puts, json!({"BulkOperationStatus": "COMPLETED"})).await?;
         let took = story.stage.now() - begun;
         ensure((4_500..7_000).contains(&took.as_millis()), || format!("five seconds' worth of units take {took:?}"))?;
 
-        let puts = story.start_puts(limit.clone()).await;
+        let puts = start_puts(story, limit.clone()).await;
         sleep(Duration::from_millis(1_600)).await;
         done(story.stage, Api::CancelBulkOperation, puts.clone()).await;
-        let ended = story.puts_end(&puts, json!({"BulkOperationStatus": "CANCELLED"})).await?;
-        let objects = story.processed(&puts);
+        let ended = puts_end(story, &puts, json!({"BulkOperationStatus": "CANCELLED"})).await?;
+        let objects = processed(story, &puts);
         same("the last object of cancelled puts", &objects[20][1], &json!("NOT_PROCESSED"))?;
         let whole = objects.as_array().into_iter().flatten().filter(|object| object[1] == "FULLY_PROCESSED");
         same("processed records", &ended["ProcessedItemCount"], &json!(32 * whole.count()))?;
 
-        let puts = story.start_puts(limit).await;
+        let puts = start_puts(story, limit).await;
         sleep(Duration::from_secs(1)).await;
         done(story.stage, Api::DeleteTable, json!({"TableName": Stage::TABLE})).await;
-        story.puts_end(&puts, json!({"FailureCode": "ResourceNotFoundException"})).await?;
+        puts_end(story, &puts, json!({"FailureCode": "ResourceNotFoundException"})).await?;
 
         let table = json!({
             "TableName": "narrow", "KeySchema": keys(&["pk"]), "AttributeDefinitions": attributes(&[("pk", "S")]),
@@ -197,13 +194,13 @@ pub(crate) fn slow_puts(seed: u64) -> Played {
         });
         make_table(story.stage, table).await;
         story.store("few/0", text(vec![record("a", json!({"v": {"S": "v".repeat(50_000)}})); 40])).await;
-        let puts = story.start_puts(with(input("few/", "NONE"), json!({"TableName": "narrow"}))).await;
+        let puts = start_puts(story, with(input("few/", "NONE"), json!({"TableName": "narrow"}))).await;
         sleep(3 * STALLED_MAX).await;
         let told = done(story.stage, Api::DescribeBulkOperation, puts.clone()).await;
         let status = &told["BulkOperationDescription"]["BulkOperationStatus"];
         same("puts that are throttled for long are", status, &json!("IN_PROGRESS"))?;
         done(story.stage, Api::CancelBulkOperation, puts.clone()).await;
-        story.puts_end(&puts, json!({"BulkOperationStatus": "CANCELLED", "ProcessedItemCount": 0})).await.map(drop)
+        puts_end(story, &puts, json!({"BulkOperationStatus": "CANCELLED", "ProcessedItemCount": 0})).await.map(drop)
     })
 }
 
@@ -211,8 +208,8 @@ pub(crate) fn failed_puts(seed: u64) -> Played {
     tell(seed, impatient(), async |story| {
         let records = text([json!({"Item": {}}), record("a", json!({}))]);
         let fails = async |more: Json, code: &str, words: &str| {
-            let puts = story.start_puts(more).await;
-            let ended = story.puts_end(&puts, json!({"BulkOperationStatus": "FAILED", "FailureCode": code})).await?;
+            let puts = start_puts(story, more).await;
+            let ended = puts_end(story, &puts, json!({"BulkOperationStatus": "FAILED", "FailureCode": code})).await?;
             let is_told = ended["FailureMessage"].as_str().is_some_and(|message| message.starts_with(words));
             let written = ended["ProcessedItemCount"].as_u64().zip(ended["FailedItemCount"].as_u64());
             ensure(is_told && written.is_some_and(|(all, failed)| all == failed + 1), || format!("{words}: {ended}"))
@@ -238,8 +235,8 @@ pub(crate) fn failed_puts(seed: u64) -> Played {
         fails(output(&KINDS, named), "S3AccessDenied", "Output is not").await?;
 
         let puts =
-            story.start_puts(json!({"InputS3Configuration": {"S3Bucket": "missing", "InputFormat": "ION"}})).await;
-        let ended = story.puts_end(&puts, json!({"FailureCode": "S3NoSuchBucket"})).await?;
+            start_puts(story, json!({"InputS3Configuration": {"S3Bucket": "missing", "InputFormat": "ION"}})).await;
+        let ended = puts_end(story, &puts, json!({"FailureCode": "S3NoSuchBucket"})).await?;
         ensure(!ended.to_string().contains("Manifest"), || format!("the manifest is blamed for the input: {ended}"))
     })
 }
