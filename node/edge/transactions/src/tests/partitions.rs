@@ -87,6 +87,7 @@ pub struct Sent {
 
 /// What a partition does with a command in place of the usual.
 #[derive(Clone)]
+#[allow(clippy::large_enum_variant, reason = "a script has a few")]
 pub enum Does {
     Answer(Result<Reply, Refusal>),
     /// The usual, if the deadline allows it.
