@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::{Billing, BillingSpec, TableSpec, Throughput};
-use stator_item::NodeId;
+use stator_item::{NodeId, PartitionId};
 use stator_jobs::AllSettings;
 use stator_simulation::{client::create, cluster::Cluster, run::run_calm};
 use std::{sync::Arc, time::Duration};
@@ -49,11 +49,12 @@ async fn load(cluster: &Cluster, how_long: Duration) {
     }
 }
 
-async fn unfold(cluster: Arc<Cluster>) {
+/// Three nodes with the table, whose reads and writes are both scaled.
+async fn prepare(cluster: &Arc<Cluster>) {
     for _ in 0..3 {
         cluster.add(1.0).await.expect("a node");
     }
-    create(&cluster, NodeId(1), spec(), 3).await.expect("a table");
+    create(cluster, NodeId(1), spec(), 3).await.expect("a table");
     let of = |dimension: &str, more: Json| {
         let mut body = json!({
             "ServiceNamespace": "dynamodb", "ResourceId": "table/scaled",
@@ -66,7 +67,7 @@ async fn unfold(cluster: Arc<Cluster>) {
     };
     for way in ["Read", "Write"] {
         let bounds = json!({"MinCapacity": 2, "MaxCapacity": 100});
-        ask(&cluster, NodeId(2), Operation::RegisterScalableTarget, of(way, bounds)).await;
+        ask(cluster, NodeId(2), Operation::RegisterScalableTarget, of(way, bounds)).await;
         let metric = format!("DynamoDB{way}CapacityUtilization");
         let configuration =
             json!({"TargetValue": 70, "PredefinedMetricSpecification": {"PredefinedMetricType": metric}});
@@ -74,9 +75,12 @@ async fn unfold(cluster: Arc<Cluster>) {
             "PolicyName": "p", "PolicyType": "TargetTrackingScaling",
             "TargetTrackingScalingPolicyConfiguration": configuration,
         });
-        ask(&cluster, NodeId(3), Operation::PutScalingPolicy, of(way, policy)).await;
+        ask(cluster, NodeId(3), Operation::PutScalingPolicy, of(way, policy)).await;
     }
+}
 
+async fn unfold(cluster: Arc<Cluster>) {
+    prepare(&cluster).await;
     load(&cluster, 2 * MINUTE - Duration::from_secs(10)).await;
     assert_eq!(units(&cluster), (BEFORE, BEFORE), "two minutes in a row are not over");
     load(&cluster, 3 * MINUTE).await;
@@ -100,4 +104,23 @@ async fn unfold(cluster: Arc<Cluster>) {
 #[test]
 fn capacity_follows_what_is_consumed() {
     run_calm(1, AllSettings::default(), unfold);
+}
+
+/// Who leads the catalog again knows nothing of the time in between.
+#[test]
+fn a_leader_that_returns_goes_by_no_samples_of_its_former_time() {
+    run_calm(1, AllSettings::default(), async |cluster| {
+        prepare(&cluster).await;
+        tokio::time::sleep(10 * MINUTE).await;
+        let leads = |id: &NodeId| cluster.node(*id).is_some_and(|node| node.leads_catalog());
+        let first = cluster.nodes().into_iter().find(leads).expect("a leader");
+        let (node, other) = (cluster.node(first).expect("it leads"), NodeId(first.0 % 3 + 1));
+        assert!(node.hand_over(PartitionId::CATALOG, first, other).await);
+        tokio::time::sleep(2 * MINUTE).await;
+        assert!(leads(&other) && node.hand_over(PartitionId::CATALOG, other, first).await);
+        tokio::time::sleep(8 * MINUTE).await;
+        assert_eq!((leads(&first), units(&cluster)), (true, (BEFORE, BEFORE)));
+        tokio::time::sleep(9 * MINUTE).await;
+        assert_eq!(units(&cluster), (2, 2), "it has seen a quiet quarter of an hour");
+    });
 }
