@@ -96,10 +96,10 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         Mutant::StoreOutdated | Mutant::KeepAfterGap | Mutant::AcknowledgeUnconfirmed | Mutant::FillFromFollower => {
             swarm(&["cached"], 15, 1)
         }
-        Mutant::StoreThroughIntent => accelerated(&["transact-append"], 15, 19),
+        Mutant::StoreThroughIntent => accelerated(&["transact-append"], 15, 31),
         Mutant::KeepPages => accelerated(&["set"], 15, 1),
         // A request must be repeated after its answer was lost, which one seed in fifty or so brings about.
-        Mutant::ForgetRequestTokens => swarm(&["bank", "transact-append"], 15, 48),
+        Mutant::ForgetRequestTokens => swarm(&["bank", "transact-append"], 15, 106),
         Mutant::ReadThroughIntent => swarm(&["bank", "transact-append"], 15, 10),
         Mutant::WriteThroughIntent
         | Mutant::TransactGetThroughIntent
