@@ -22,6 +22,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 /// Replicas without a table that are remembered.
 const FORMER_REPLICAS_MAX: usize = 1_000;
+/// From this format on a replica is not ACTIVE while its table is still being made. All replicas of the catalog have to take the same steps.
+const MADE_FIRST_FORMAT: u32 = 4;
 
 pub(super) fn change(catalog: &mut Catalog, change: GlobalTableChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
     if RegionChange::check_format(catalog).is_err() {
@@ -304,7 +306,9 @@ fn has_stream(catalog: &mut Catalog, table: TableId, theirs: &TableDescription, 
         catalog.put_table(description);
         return false;
     }
-    description.status != TableStatus::Updating
+    // The copy of an empty table is complete before a single partition here has answered.
+    let is_unmade = description.status == TableStatus::Creating && catalog.format >= MADE_FIRST_FORMAT;
+    description.status != TableStatus::Updating && !is_unmade
 }
 
 /// The others have what was written here until the replica was to leave.

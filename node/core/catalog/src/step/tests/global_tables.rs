@@ -173,6 +173,23 @@ fn a_replica_is_made_filled_and_deleted() {
 }
 
 #[test]
+fn the_replica_of_an_empty_table_waits_for_its_partitions_and_its_stream() {
+    let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
+    make(&mut home, spec("t"));
+    settle(&mut home);
+    done(&mut home, asked(create_it(), "away"));
+    settle(&mut home);
+    share(&mut home, &mut away);
+    let mut filled = GlobalTable::clone(&home.global_tables[&table_id(&home)]);
+    filled.replicas.get_mut(&own(&away)).expect("it has a replica").status = ReplicaStatus::Active;
+    done(&mut away, told(filled, home.table("t").expect("there")));
+    assert_eq!(status(&away, own(&away)), Some(ReplicaStatus::Creating));
+    settle(&mut away);
+    fill(&mut home, &mut away);
+    assert_eq!(status(&home, own(&away)), Some(ReplicaStatus::Active));
+}
+
+#[test]
 fn late_news_makes_no_table_again_but_a_new_request_does() {
     let (mut home, mut away) = two_regions();
     let description = home.table("t").expect("there").clone();
