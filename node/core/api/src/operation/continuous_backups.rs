@@ -61,12 +61,22 @@ impl ContinuousBackups {
         let status = if window.is_some() { "ENABLED" } else { "DISABLED" };
         render::string(status, recovery.member("PointInTimeRecoveryStatus"));
         if let Some(Window { days, earliest_ms, latest_ms }) = window {
-            seconds(earliest_ms / 1_000 * 1_000, recovery.member("EarliestRestorableDateTime"));
-            seconds(latest_ms / 1_000 * 1_000, recovery.member("LatestRestorableDateTime"));
+            seconds(whole_seconds(earliest_ms), recovery.member("EarliestRestorableDateTime"));
+            seconds(whole_seconds(latest_ms), recovery.member("LatestRestorableDateTime"));
             render::integer(days.into(), recovery.member("RecoveryPeriodInDays"));
         }
         recovery.end();
         description.end();
         body.end();
     }
+}
+
+/// The ends of a window are told without their milliseconds.
+fn whole_seconds(ms: u64) -> u64 {
+    ms / 1_000 * 1_000
+}
+
+/// The moment that a client means by `at_ms`: a time from `EarliestRestorableDateTime`, as it is told, up to `earliest_ms` stands for that.
+pub(super) fn meant_moment(at_ms: u64, earliest_ms: u64) -> u64 {
+    if (whole_seconds(earliest_ms)..earliest_ms).contains(&at_ms) { earliest_ms } else { at_ms }
 }

@@ -8,8 +8,8 @@ mod tests;
 
 pub use description::{export_arn, render_export};
 
-use super::TableReference;
 use super::bucket_members::{BUCKET, BUCKET_OWNER, REQUEST_BYTES_MAX, SSE_ALGORITHM, SSE_KEY_ID, TOKEN};
+use super::{TableReference, continuous_backups::meant_moment};
 use crate::arn::{self, Owner};
 use crate::error_table::{ApiError, ExportError};
 use crate::reader::{self, Member, Members, Names, Shape, Structure};
@@ -113,14 +113,14 @@ impl ExportTable {
         self.request.time_ms.is_none()
     }
 
-    /// Clients are told `EarliestRestorableDateTime` in whole seconds. A time from there up to `earliest_ms` stands for that moment.
+    /// Lets the export begin at `EarliestRestorableDateTime`, which is told as a little before `earliest_ms`.
     pub fn fit_into_window(&mut self, earliest_ms: u64) {
         let begin_ms = match &mut self.request.incremental {
             Some(incremental) => Some(&mut incremental.from_ms),
             None => self.request.time_ms.as_mut(),
         };
-        if let Some(begin_ms) = begin_ms.filter(|begin_ms| **begin_ms / 1_000 == earliest_ms / 1_000) {
-            *begin_ms = earliest_ms.max(*begin_ms);
+        if let Some(begin_ms) = begin_ms {
+            *begin_ms = meant_moment(*begin_ms, earliest_ms);
         }
     }
 

@@ -3,6 +3,7 @@
 use super::{BACKUP_ARN, BackupReference};
 use crate::date_time;
 use crate::error_table::{ApiError, BackupError};
+use crate::operation::continuous_backups::meant_moment;
 use crate::operation::table_keys::{self, Definitions};
 use crate::operation::table_members::{self, invalid};
 use crate::operation::{TableReference, create_table, global_indexes, vector_indexes};
@@ -85,11 +86,12 @@ impl<'a> RestoreToPointInTime<'a> {
         }
     }
 
-    /// The moment to restore, in milliseconds since 1970; `None`: now. Any from the second of `earliest_ms` on is taken, up to now.
+    /// The moment to restore, in milliseconds since 1970; `None`: now. One outside of the window is refused.
     pub fn moment(&self, earliest_ms: u64, now_ms: u64) -> Result<Option<u64>, ApiError> {
         let Some(at_ms) = self.at_ms else { return Ok(None) };
-        if (earliest_ms / 1_000 * 1_000..=now_ms.max(earliest_ms)).contains(&at_ms) {
-            return Ok(Some(at_ms.max(earliest_ms)));
+        let at_ms = meant_moment(at_ms, earliest_ms);
+        if (earliest_ms..=now_ms.max(earliest_ms)).contains(&at_ms) {
+            return Ok(Some(at_ms));
         }
         let [asked, earliest, latest] = [at_ms, earliest_ms, now_ms.max(earliest_ms)].map(date_time::seconds);
         let text = format!(
