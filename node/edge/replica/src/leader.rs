@@ -58,6 +58,8 @@ pub(crate) struct Leader {
     waking: Option<(Vec<Waiting>, BoxFuture<'static, bool>)>,
     /// Replies that wait for a quorum to confirm the leadership under which they were evaluated.
     unconfirmed: FuturesUnordered<BoxFuture<'static, (Box<Answer>, bool)>>,
+    /// Set only after a command and for request tokens, so that quiet partitions, of which there may be thousands, have no timers.
+    next_mark: Option<Duration>,
 }
 
 enum Event {
@@ -89,23 +91,22 @@ impl Leader {
             reading_ahead: FuturesUnordered::new(),
             waking: None,
             unconfirmed: FuturesUnordered::new(),
+            next_mark: None,
         }
     }
 
     /// Runs until every sender of the mailbox is gone.
     pub async fn run(mut self) {
         let mut progress = self.shared.progress.subscribe();
-        // Set only after a command and for request tokens, so that quiet partitions, of which there may be thousands, have no timers.
-        let mut next_mark = None;
         loop {
             let now = self.shared.environment.clock.elapsed();
             self.settle(now);
             if self.evaluation.is_some() && !self.shared.request_tokens.is_empty() {
-                next_mark.get_or_insert(now + self.shared.settings.mark_every);
+                self.plan_mark();
             }
             let takes = self.takes_commands();
             let takes_new = takes && self.reading_ahead.len() < READ_AHEAD_MAX;
-            let until_mark = next_mark.map_or(Duration::MAX, |at: Duration| at.saturating_sub(now));
+            let until_mark = self.next_mark.map_or(Duration::MAX, |at| at.saturating_sub(now));
             let until_flush = self.batch.time_left(now);
             let event = tokio::select! {
                 biased;
@@ -125,7 +126,7 @@ impl Leader {
                 () = self.shared.environment.sleep(until_flush.unwrap_or_default()), if until_flush.is_some() =>
                     Event::BatchDue,
                 () = self.shared.flushes.notified(), if until_flush.is_some() => Event::BatchDue,
-                () = self.shared.environment.sleep(until_mark), if next_mark.is_some() => Event::Mark,
+                () = self.shared.environment.sleep(until_mark), if self.next_mark.is_some() => Event::Mark,
             };
             match event {
                 Event::Leadership | Event::Applied => {}
@@ -136,18 +137,14 @@ impl Leader {
                 Event::Confirmed(answer, confirmed) => self.on_confirmed(*answer, confirmed),
                 Event::Commands if self.is_quiescent() => self.wake(),
                 Event::Commands => {
-                    next_mark.get_or_insert(now + self.shared.settings.mark_every);
                     if self.batch.is_due(now, self.shared.settings.commands_ahead_min) {
                         self.flush();
                     }
                 }
                 Event::BatchDue => self.flush(),
-                Event::Woken(woken) => {
-                    next_mark.get_or_insert(now + self.shared.settings.mark_every);
-                    self.on_woken(woken);
-                }
+                Event::Woken(woken) => self.on_woken(woken),
                 Event::Mark => {
-                    next_mark = None;
+                    self.next_mark = None;
                     self.raise_mark();
                 }
                 Event::Closed => {
@@ -247,7 +244,13 @@ impl Leader {
         self.on_commands(commands);
     }
 
+    fn plan_mark(&mut self) {
+        let Leader { next_mark, shared, .. } = self;
+        next_mark.get_or_insert_with(|| shared.environment.clock.elapsed() + shared.settings.mark_every);
+    }
+
     fn on_commands(&mut self, commands: Vec<Waiting>) {
+        self.plan_mark();
         let leader = self.leadership.borrow().leader.map(|(_, node)| node);
         for waiting in commands {
             let Some(evaluation) = &mut self.evaluation else {
