@@ -29,6 +29,11 @@ impl CatchUp {
         self.current_as_of(applied).zip(self.heard).is_some_and(|(current, (_, heard))| heard <= current + LAG_MAX)
     }
 
+    /// When the leader last told what is committed.
+    pub(crate) fn heard_at(&self) -> Option<Duration> {
+        self.heard.map(|(_, at)| at)
+    }
+
     fn current_as_of(&self, applied: u64) -> Option<Duration> {
         let applied = [self.heard, self.goal].into_iter().flatten().find(|(index, _)| *index <= applied);
         applied.map(|(_, at)| at).or(self.reached)

@@ -214,6 +214,16 @@ impl Group {
         !self.0.leader_search.is_needed()
     }
 
+    /// Whether this replica is a follower that has heard no leader for some seconds, though its group is active. It still names its last
+    /// leader, as it keeps its term until a majority would vote for it. A quiescent one asks its leader instead ([`Group::seek`]).
+    pub fn is_cut_off(&self) -> bool {
+        let replica = &self.0;
+        let is_long_ago = |heard_at| replica.node.now() > heard_at + replica.node.settings.silence_max();
+        !replica.leadership.borrow().leads
+            && !replica.quiescence.is_quiescent()
+            && replica.catch_up.lock().heard_at().is_none_or(is_long_ago)
+    }
+
     /// Whether this replica has applied what its leader had committed shortly before it was last heard. A leader has, once it has applied
     /// an entry of its own term.
     pub fn has_caught_up(&self) -> bool {

@@ -127,14 +127,14 @@ pub(crate) async fn strong(
     }
 }
 
-/// Sees some earlier state, of a replica that has caught up and knows its leader.
+/// Sees some earlier state, of a replica that has caught up and hears its leader.
 pub(crate) async fn eventual(
     shared: &Arc<Shared>,
     group: &Group,
     request: &Request,
     leadership: Leadership,
 ) -> Result<Reply, Refusal> {
-    if leadership.leader.is_none() || !group.knows_leader() {
+    if leadership.leader.is_none() || !group.knows_leader() || group.is_cut_off() {
         return Err(Refusal::Unavailable("it does not hear its leader".to_owned()));
     }
     if !group.has_caught_up() && !stator_mutants::is(Mutant::ReadBeforeCaughtUp) {

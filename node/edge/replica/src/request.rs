@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 pub enum Consistency {
     /// Everything that was acknowledged before it began: answered by the leader, under its lease.
     Strong,
-    /// Some earlier state, from any replica that has caught up and knows a leader. One that is cut off may know one for long.
+    /// Some earlier state, from any replica that has caught up and has heard its leader lately.
     Eventual,
 }
 

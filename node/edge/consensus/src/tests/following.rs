@@ -91,6 +91,25 @@ fn a_follower_has_caught_up_by_the_word_of_a_leader_that_knows_what_is_committed
 }
 
 #[test]
+fn a_follower_is_cut_off_after_some_seconds_of_silence_unless_it_is_quiescent() {
+    run(async {
+        let stage = Stage::follower(settings()).await;
+        stage.peer(LEADER).heartbeat(LAST).await;
+        pause(4 * NO_VOTE_MS - 50).await;
+        assert!(!stage.group().is_cut_off());
+        pause(100).await;
+        assert!(stage.group().is_cut_off() && stage.leadership().leader.is_some());
+        stage.peer(LEADER).heartbeat(LAST).await;
+        assert!(!stage.group().is_cut_off());
+    });
+    run(async {
+        let stage = Stage::quiescent_follower().await;
+        pause(5 * NO_VOTE_MS).await;
+        assert!(!stage.group().is_cut_off());
+    });
+}
+
+#[test]
 fn a_follower_votes_only_when_its_leader_is_silent_or_hands_over() {
     run(async {
         let stage = Stage::follower(settings()).await;

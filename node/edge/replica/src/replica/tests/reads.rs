@@ -127,6 +127,16 @@ async fn a_follower_that_has_lost_its_leader_answers_no_eventual_reads() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_that_is_cut_off_from_an_active_group_answers_only_for_some_seconds() {
+    let [_leader, follower, _third] = Setup::default().voters().await;
+    follower.node.cut_off();
+    sleep(2 * SECOND).await;
+    follower.submit(follower.node.eventual(get("a"))).await.unwrap();
+    sleep(4 * SECOND).await;
+    assert_unavailable(follower.submit(follower.node.eventual(get("a"))).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn rows_that_are_dropped_under_a_read_are_not_told_as_missing_or_damaged() {
     let drops: [fn(&Node, &Machine); 3] = [
         |_, machine| drop(machine.install()),
