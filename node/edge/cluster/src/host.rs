@@ -19,7 +19,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 /// How long one attempt to initialize a group may take.
 const FOUND_MAX: Duration = Duration::from_secs(10);
@@ -36,6 +36,8 @@ pub(crate) struct Host {
     pub last_removal: Arc<LastRemoval>,
     pub settings: Settings,
     pub replicas: RwLock<BTreeMap<PartitionId, Arc<Replica>>>,
+    /// Held by whoever opens or removes replicas, from before the catalog is read.
+    pub turn: Mutex<()>,
     pub contributors: Contributors,
     pub requests: Requests,
     /// The groups whose members are being changed here.
@@ -65,6 +67,7 @@ impl Host {
             impairments: Arc::default(),
             settings,
             replicas: RwLock::default(),
+            turn: Mutex::default(),
             contributors: Contributors::default(),
             requests: Requests::default(),
             changing: InFlight::new(usize::MAX),
@@ -114,8 +117,11 @@ impl Host {
     pub async fn run(self: Arc<Host>) {
         let mut changes = self.client.copy.subscribe();
         loop {
+            let turn = self.turn.lock().await;
             let catalog = self.client.copy.catalog();
-            match self.follow(&catalog).await {
+            let followed = self.follow(&catalog).await;
+            drop(turn);
+            match followed {
                 Ok(lost) => {
                     self.followed.store(catalog.revision(), Ordering::Release);
                     self.hosting.send_replace(catalog.revision());

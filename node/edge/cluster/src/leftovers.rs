@@ -3,12 +3,11 @@
 //! Guarantees: removes no replica that the catalog's leader still has for this node.
 
 use crate::{door::Deadline, host::Host};
-use bytes::Bytes;
 use stator_catalog::Catalog;
 use stator_consensus::ConsensusError;
-use stator_environment::{Direction, DiskError, Family, KeyRange, Rows};
-use stator_item::{PartitionId, ReplicaId};
-use std::{collections::BTreeSet, ops::ControlFlow, time::Duration};
+use stator_item::{NodeId, PartitionId, ReplicaId};
+use stator_replica::{stored_description, stored_partitions};
+use std::{collections::BTreeSet, time::Duration};
 
 const CATALOG_MAX: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -22,26 +21,29 @@ pub(crate) async fn remove_leftovers(host: std::sync::Arc<Host>) {
             match remove_all(&host).await {
                 Ok(()) => return,
                 Err(ConsensusError::Disk(error)) => {
-                    let reason = format!("what deleted tables have left cannot be removed: {error}");
+                    let reason = format!("what former replicas have left cannot be removed: {error}");
                     host.parts.failure.send_replace(Some(reason));
                     return;
                 }
-                Err(error) => tracing::warn!(%error, "what deleted tables have left could not be removed yet"),
+                Err(error) => tracing::warn!(%error, "what former replicas have left could not be removed yet"),
             }
         }
         environment.sleep(RETRY_AFTER).await;
     }
 }
 
-/// Lists the stored partitions first and reads the catalog after that. So the catalog names every partition that was opened meanwhile.
+/// Lists what is stored first and reads the catalog after that. So the catalog names every replica that was opened meanwhile.
 async fn remove_all(host: &Host) -> Result<(), ConsensusError> {
+    // A partition that was moved away may come back at any time, and its new replica must not lose rows.
+    let _turn = host.turn.lock().await;
     let (partitions, replicas) = (stored_partitions(&*host.parts.rows)?, host.log.replicas());
     let catalog = host.client.copy.catalog();
-    for partition in partitions.into_iter().filter(|partition| catalog.partition(*partition).is_none()) {
+    // Partitions do not split, so no other one has rows among the tokens of these.
+    for partition in partitions.into_iter().filter(|partition| !has_place(&catalog, *partition, host.node)) {
         if host.replica(partition).is_none()
-            && let Some(description) = stator_replica::stored_description(&*host.parts.rows, partition)?
+            && let Some(description) = stored_description(&*host.parts.rows, partition)?
         {
-            tracing::info!(%partition, "removing what a partition that is gone has left");
+            tracing::info!(%partition, "removing the rows of a partition that was deleted or moved away");
             host.remove_rows(&description, &catalog).await?;
         }
     }
@@ -59,29 +61,17 @@ async fn remove_all(host: &Host) -> Result<(), ConsensusError> {
     Ok(())
 }
 
+/// A replica that has lost its log keeps its place until it is replaced, and its rows with it: they may be the last copy.
+fn has_place(catalog: &Catalog, partition: PartitionId, node: NodeId) -> bool {
+    let members = catalog.partition(partition).into_iter().flat_map(|partition| &partition.members);
+    let planned = catalog.plan(partition).into_iter().flat_map(|plan| &plan.members);
+    members.chain(planned).any(|member| member.node == node)
+}
+
 /// Replicas that may have a log here: this node's, by the catalog, and all that run.
 fn known_replicas(catalog: &Catalog, host: &Host) -> BTreeSet<ReplicaId> {
     let members = catalog.partitions().flat_map(|partition| partition.members.iter());
     let planned = catalog.plans().flat_map(|(_, plan)| plan.members.iter());
     let running = host.parts.groups.groups().into_iter().map(|group| group.replica());
     members.chain(planned).map(|member| member.replica).chain(running).collect()
-}
-
-/// The partitions that have state rows here, without the catalog's.
-fn stored_partitions(rows: &dyn Rows) -> Result<Vec<PartitionId>, DiskError> {
-    let view = rows.view()?;
-    let mut found = Vec::new();
-    let mut next = PartitionId::CATALOG.0 + 1;
-    loop {
-        let range = KeyRange { start: Bytes::copy_from_slice(&next.to_be_bytes()), end: None };
-        let mut first = None;
-        view.scan(Family::State, &range, Direction::Forward, &mut |key, _| {
-            first = key.first_chunk::<8>().map(|id| u64::from_be_bytes(*id));
-            ControlFlow::Break(())
-        })?;
-        let Some(id) = first else { return Ok(found) };
-        found.push(PartitionId(id));
-        let Some(after) = id.checked_add(1) else { return Ok(found) };
-        next = after;
-    }
 }

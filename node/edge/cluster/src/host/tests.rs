@@ -70,6 +70,25 @@ fn what_was_deleted_while_the_node_was_down_goes_when_the_leader_of_the_catalog_
 }
 
 #[test]
+fn what_was_moved_away_while_the_node_was_down_goes_too() {
+    play(async |bench| {
+        bench.add(&[1, 2, 3]).await;
+        let partitions = bench.partitions(bench.table(spec("t"), 2).await);
+        bench.lead_on(partitions[0], 1).await;
+        let old = bench.catalog();
+        bench.stop(3);
+        bench.move_to(partitions[0], &[1, 2]).await;
+        // The node has heard of the move, and was stopped before it followed.
+        bench.start_by(3, &bench.catalog()).await;
+        bench.stop(3);
+        assert_eq!(stored(bench, 3, &old), [&partitions[..], &partitions[..]]);
+        bench.wires.mend();
+        bench.start(3).await.unwrap();
+        until("only the other partition", || stored(bench, 3, &old) == [&partitions[1..], &partitions[1..]]).await;
+    });
+}
+
+#[test]
 fn a_replica_whose_log_went_while_the_node_was_down_does_not_come_back_empty() {
     play(async |bench| {
         let kept = two_tables(bench).await;
@@ -127,6 +146,7 @@ fn replicas_without_their_logs_never_run_again_and_their_successors_begin_empty(
         assert!(bench.node(3).host.parts.groups.groups().is_empty());
         bench.wires.mend();
         until("the catalog knows", || lost.iter().all(|replica| bench.catalog().is_lost(*replica))).await;
+        remove_leftovers(bench.node(3).host.clone()).await;
         assert_eq!(
             stator_replica::stored_partitions(&*bench.machines[&3].rows).unwrap(),
             groups[..2],
