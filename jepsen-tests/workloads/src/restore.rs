@@ -272,6 +272,10 @@ impl Workload for Restores {
         vec![(self.table.clone(), Shape::GloballyIndexed)]
     }
 
+    fn archived_table(&self) -> Option<String> {
+        Some(self.table.clone())
+    }
+
     fn changes_tables(&self) -> bool {
         true
     }

@@ -63,6 +63,11 @@ pub trait Workload: Send + Sync {
         None
     }
 
+    /// The table that has point-in-time recovery most of the time, and so may be exported. The last reads restore it several times.
+    fn archived_table(&self) -> Option<String> {
+        None
+    }
+
     /// Eventual reads that must see the last values when all has been healed and quiet for some seconds. An instrument that can sends
     /// them to each node, as a group, before the last reads.
     fn quiet_reads(&self) -> Vec<Operation> {

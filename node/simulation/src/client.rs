@@ -123,31 +123,74 @@ fn spawn_request(environment: &Environment, gateway: Arc<Gateway>, operation: Ap
     receiver
 }
 
-/// Asks the node at that place among all, counted round. `None`: it is down, or did not answer.
-pub(crate) async fn ask(cluster: &Cluster, at: usize, operation: Api, body: &Json) -> Option<(u16, Json)> {
-    let nodes = cluster.nodes();
-    let begun = begin(cluster, nodes[at % nodes.len()], operation, body)?;
-    let (status, said) = tokio::time::timeout(CLIENT_WAIT, begun).await.ok()?.ok()?;
+/// Asks a node and waits so long for its answer. `None`: it is down, or did not answer.
+pub(crate) async fn ask_node(
+    cluster: &Cluster,
+    through: NodeId,
+    (operation, body): (Api, &Json),
+    patience: Duration,
+) -> Option<(u16, Json)> {
+    end(begin(cluster, through, operation, body)?, patience).await
+}
+
+/// Waits for the answer to a request; `None`: none in time.
+pub(crate) async fn end(begun: Begun, patience: Duration) -> Option<(u16, Json)> {
+    let (status, said) = tokio::time::timeout(patience, begun).await.ok()?.ok()?;
     Some((status, serde_json::from_slice(&said).expect("replies are JSON")))
 }
 
-/// Asks one node after the other until one says what is wanted.
-pub(crate) async fn until<T>(
-    cluster: &Cluster,
-    (operation, body): (Api, Json),
-    wanted: impl Fn(u16, &Json) -> Option<T>,
-) -> Result<T, String> {
-    let mut last = (0, Json::Null);
-    for at in 0..LOOKS_MAX {
-        if let Some(said) = ask(cluster, at, operation, &body).await {
-            last = said;
-            if let Some(found) = wanted(last.0, &last.1) {
+/// Asks the node at that place among all, counted round.
+pub(crate) async fn ask(cluster: &Cluster, at: usize, operation: Api, body: &Json) -> Option<(u16, Json)> {
+    let nodes = cluster.nodes();
+    ask_node(cluster, nodes[at % nodes.len()], (operation, body), CLIENT_WAIT).await
+}
+
+/// How a client asks again and again.
+pub(crate) struct Asking {
+    pub answer_max: Duration,
+    pub again_after: Duration,
+    pub in_all: Duration,
+}
+
+impl Asking {
+    /// Outlasts the faults of a seed, and costs it few requests.
+    const AMONG_FAULTS: Asking =
+        Asking { answer_max: CLIENT_WAIT, again_after: LOOK_EVERY, in_all: Duration::from_secs(5 * 60) };
+
+    /// Asks one node after the other until one says what is wanted.
+    pub async fn until<T>(
+        &self,
+        cluster: &Cluster,
+        (operation, body): (Api, Json),
+        wanted: impl Fn(u16, &Json) -> Option<T>,
+    ) -> Result<T, String> {
+        let (by, mut last) = (cluster.world.now() + self.in_all, None);
+        for at in (0..).take_while(|_| cluster.world.now() < by) {
+            let nodes = cluster.nodes();
+            let said = ask_node(cluster, nodes[at % nodes.len()], (operation, &body), self.answer_max).await;
+            if let Some(found) = said.as_ref().and_then(|(status, said)| wanted(*status, said)) {
                 return Ok(found);
             }
+            last = said.or(last);
+            tokio::time::sleep(self.again_after).await;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        let (region, body) = (&cluster.place.region, body.to_string());
+        Err(format!("{region}: {operation:?} {body:.300} is never answered as it should be: {last:?}"))
     }
-    Err(format!("{}: {operation:?} never says what it shall: {last:?}", cluster.place.region))
+}
+
+/// [`Asking::until`] for the clients of a seed.
+pub(crate) async fn until<T>(
+    cluster: &Cluster,
+    request: (Api, Json),
+    wanted: impl Fn(u16, &Json) -> Option<T>,
+) -> Result<T, String> {
+    Asking::AMONG_FAULTS.until(cluster, request, wanted).await
+}
+
+/// The description in an answer about an export, an import or bulk puts, if that job has ended.
+pub(crate) fn ended_job(said: &Json) -> Option<&Json> {
+    said.as_object()?.values().find(|job| job.get("EndTime").is_some())
 }
 
 /// The answer, once the request has succeeded.

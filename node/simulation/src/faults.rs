@@ -293,14 +293,19 @@ pub fn heal(cluster: &Arc<Cluster>) {
 }
 
 /// Waits for something when all faults are over. A node whose disk failed last may stop only meanwhile, and is started again.
-pub async fn while_healing<F: Future>(cluster: &Arc<Cluster>, awaited: F) -> F::Output {
-    let mut awaited = std::pin::pin!(awaited);
-    loop {
+pub async fn while_healing(
+    cluster: &Arc<Cluster>,
+    awaited: impl Future<Output = Result<(), String>>,
+) -> Result<(), String> {
+    const WAIT_MAX: Duration = Duration::from_secs(20 * 60);
+    let (mut awaited, by) = (std::pin::pin!(awaited), cluster.world.now() + WAIT_MAX);
+    while cluster.world.now() < by {
         match tokio::time::timeout(Duration::from_millis(500), &mut awaited).await {
-            Ok(output) => return output,
+            Ok(outcome) => return outcome,
             Err(_) => heal(cluster),
         }
     }
+    Err(format!("what was begun among the faults has not ended {WAIT_MAX:?} after them"))
 }
 
 /// Breaks and heals, as planned.

@@ -2,7 +2,7 @@
 //! restored, and both tables must be equal. The workload `restore` judges what restores hold.
 
 use crate::{
-    client::{done, scan, until},
+    client::{done, ended_job, scan, until},
     cluster::Cluster,
     wire::create_table,
 };
@@ -14,6 +14,8 @@ use std::{sync::Arc, time::Duration};
 const BUCKET: &str = "lake";
 const RESTORED: &str = "round-trip-restored";
 const RETURNED: &str = "round-trip-returned";
+/// The only refusals that an export may meet.
+const MOMENT_GONE: [&str; 2] = ["#PointInTimeRecoveryUnavailableException", "#InvalidExportTimeException"];
 /// Before the moment is chosen.
 const PAUSE_MOST: Duration = Duration::from_secs(6);
 
@@ -24,10 +26,7 @@ pub async fn round_trip(cluster: Arc<Cluster>, table: String) -> Result<(), Stri
     tokio::time::sleep(pause).await;
     let Some(export) = begin(&cluster, &table).await? else { return Ok(()) };
     let exported = ended(&cluster, Operation::DescribeExport, json!({"ExportArn": export})).await?;
-    let Some(manifest) = exported["ExportManifest"].as_str() else {
-        cluster.world.note(|| format!("the export has failed: {exported}"));
-        return Ok(());
-    };
+    let manifest = exported["ExportManifest"].as_str().ok_or_else(|| format!("an export has failed: {exported}"))?;
     let data = json!({"S3Bucket": BUCKET, "S3KeyPrefix": manifest.replace("manifest-summary.json", "data/")});
     if is_bulk {
         put_in_bulk(&cluster, data).await?
@@ -57,7 +56,12 @@ async fn begin(cluster: &Cluster, table: &str) -> Result<Option<Json>, String> {
     let export =
         json!({"TableArn": described["Table"]["TableArn"], "S3Bucket": BUCKET, "ExportTime": at, "ClientToken": "out"});
     let begun = answer(cluster, Operation::ExportTableToPointInTime, export).await?;
-    Ok(begun["ExportDescription"].get("ExportArn").cloned())
+    let is_moment_gone =
+        begun["__type"].as_str().is_some_and(|kind| MOMENT_GONE.iter().any(|gone| kind.ends_with(gone)));
+    match begun["ExportDescription"].get("ExportArn") {
+        None if !is_moment_gone => Err(format!("an export is refused: {begun}")),
+        export => Ok(export.cloned()),
+    }
 }
 
 async fn import(cluster: &Cluster, data: Json) -> Result<(), String> {
@@ -92,8 +96,7 @@ async fn answer(cluster: &Cluster, operation: Operation, body: Json) -> Result<J
 
 /// The description of a job, once it has ended.
 async fn ended(cluster: &Cluster, describe: Operation, job: Json) -> Result<Json, String> {
-    let has_ended = |_, said: &Json| said.as_object()?.values().find(|job| job.get("EndTime").is_some()).cloned();
-    until(cluster, (describe, job), has_ended).await
+    until(cluster, (describe, job), |_, said| ended_job(said).cloned()).await
 }
 
 /// Waits until the table is ACTIVE, or not there.

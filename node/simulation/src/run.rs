@@ -18,7 +18,7 @@ use crate::{
 use parking_lot::Mutex;
 use stator_catalog::{Acceleration, AcceleratorChange, Change, Promise};
 use stator_jobs::AllSettings;
-use stator_workloads::{Counts, History, Session, Workload, judge, make_tables, restore};
+use stator_workloads::{Counts, History, Session, Workload, judge, make_tables};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -237,9 +237,8 @@ async fn live(
             clients.push(tokio::spawn(work(running.clone(), session, world.clone(), over.clone())));
         }
     }
-    let restored = workloads.iter().find(|running| running.workload.name() == restore::NAME);
-    let exported = restored.and_then(|running| running.workload.tables().pop());
-    let trip = exported.map(|(table, _)| tokio::spawn(round_trip(cluster.clone(), table)));
+    let archived = workloads.iter().find_map(|running| running.workload.archived_table());
+    let trip = archived.map(|table| tokio::spawn(round_trip(cluster.clone(), table)));
     let here = async {
         let broken = grow_and_break(cluster, mix).await;
         over.store(true, Ordering::Relaxed);
@@ -258,7 +257,8 @@ async fn live(
         while_healing(cluster, lift(cluster, &table)).await?;
     }
     if let Some(trip) = trip {
-        while_healing(cluster, trip).await.map_err(|error| format!("the round trip ended: {error}"))??;
+        let ended = async { trip.await.map_err(|error| format!("the round trip ended: {error}"))? };
+        while_healing(cluster, ended).await?;
     }
     Ok(())
 }
@@ -439,7 +439,7 @@ async fn read_last(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) -> Result
     for (at, running) in workloads.iter().enumerate() {
         let session = session(cluster, running, at, LAST_READER);
         // Its last reads restore up to ten tables, each in several passes over hundreds of tiny files.
-        let within = if running.workload.name() == restore::NAME { 3 * HEALED_WITHIN } else { HEALED_WITHIN };
+        let within = if running.workload.archived_table().is_some() { 3 * HEALED_WITHIN } else { HEALED_WITHIN };
         let healed_by = world.now() + within;
         while let Err(failure) = running.workload.last_reads(&session).await {
             if world.now() > healed_by {

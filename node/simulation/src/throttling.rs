@@ -3,7 +3,12 @@
 //!
 //! The swarm meets limits, too (`limits.rs`), but cannot tell what should have passed.
 
-use crate::{client::create, cluster::Cluster, faults::heal, run::runtime};
+use crate::{
+    client::{ask_node, create},
+    cluster::Cluster,
+    faults::heal,
+    run::runtime,
+};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
@@ -12,7 +17,6 @@ use stator_item::{KeyPart, NodeId, PartitionId, TableId, Token};
 use stator_jobs::AllSettings;
 use stator_replica::Throttling;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::{sync::oneshot, time::timeout};
 
 const TABLE: &str = "held";
 /// Units a second, of all three partitions together.
@@ -20,6 +24,7 @@ const WRITE_UNITS: u64 = 30;
 const READ_UNITS: u64 = 3_000;
 const PARTITIONS: u64 = 3;
 const CLIENTS: u64 = 6;
+const ANSWER_MAX: Duration = Duration::from_secs(6);
 /// When the hot partition's leader dies, when it comes back, and when clients stop.
 const DEATH: Duration = Duration::from_secs(15);
 const RETURN: Duration = Duration::from_secs(20);
@@ -130,7 +135,7 @@ async fn work(
         }
         let body = json!({"TableName": TABLE, "Item": {"pk": {"S": pk}}});
         let through = NodeId(1 + cluster.world.throw(|dice| dice.below(3)));
-        let came = match ask(&cluster, through, Operation::PutItem, body).await {
+        let came = match ask_node(&cluster, through, (Operation::PutItem, &body), ANSWER_MAX).await {
             Some((200, _)) => Outcome::Through((cluster.world.now() - began).as_secs()),
             Some((_, error)) if is_throttled(&error) => Outcome::Throttled,
             _ => Outcome::Unknown,
@@ -147,19 +152,6 @@ async fn work(
 
 fn is_throttled(error: &Json) -> bool {
     error["__type"].as_str().is_some_and(|name| name.ends_with("#ProvisionedThroughputExceededException"))
-}
-
-/// `None`: nobody answered.
-async fn ask(cluster: &Cluster, through: NodeId, operation: Operation, body: Json) -> Option<(u16, Json)> {
-    let (gateway, environment) = (cluster.gateway(through)?, cluster.environment(through)?);
-    let (sender, receiver) = oneshot::channel();
-    let answering = async move {
-        // The client may have gone.
-        let _ = sender.send(gateway.ask(operation, body.to_string().into_bytes().into()).await);
-    };
-    environment.tasks.spawn("request", Box::pin(answering));
-    let (status, body) = timeout(Duration::from_secs(6), receiver).await.ok()?.ok()?;
-    Some((status, serde_json::from_slice(&body).unwrap_or_default()))
 }
 
 /// No more than was earned, and in quiet times nearly as much.
@@ -195,7 +187,7 @@ async fn effects(cluster: &Cluster, outcomes: &BTreeMap<String, Outcome>) -> Vec
         let body = json!({"TableName": TABLE, "Key": {"pk": {"S": pk}}, "ConsistentRead": true});
         let mut answer = None;
         for attempt in 0..600 {
-            answer = ask(cluster, NodeId(1 + attempt % 3), Operation::GetItem, body.clone()).await;
+            answer = ask_node(cluster, NodeId(1 + attempt % 3), (Operation::GetItem, &body), ANSWER_MAX).await;
             if matches!(answer, Some((200, _))) {
                 break;
             }

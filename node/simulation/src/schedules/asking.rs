@@ -1,14 +1,16 @@
 //! A client that does not care which node answers, or how often it has to ask.
 
 use super::stage::{AMPLE, Stage};
+use crate::client::Asking;
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::Change;
 use stator_cluster::Node;
 use std::time::Duration;
 
-const ANSWER_MAX: Duration = Duration::from_secs(10);
-const AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// A story often acts while something is still under way, so it looks often.
+const ASKING: Asking =
+    Asking { answer_max: Duration::from_secs(10), again_after: Duration::from_millis(50), in_all: AMPLE };
 
 pub fn number(number: impl ToString) -> Json {
     json!({"N": number.to_string()})
@@ -31,16 +33,9 @@ pub fn with(mut body: Json, more: Json) -> Json {
 }
 
 /// Asks one node after the other until the answer is so.
-async fn ask_until(stage: &Stage, operation: Operation, body: &Json, is_so: impl Fn(u16, &Json) -> bool) -> Json {
-    let (by, mut last) = (stage.now() + AMPLE, None);
-    for node in stage.cluster.nodes().into_iter().cycle().take_while(|_| stage.now() < by) {
-        match stage.ask(node, operation, body.clone(), ANSWER_MAX).await {
-            Some((status, answer)) if is_so(status, &answer) => return answer,
-            other => last = other.or(last),
-        }
-        tokio::time::sleep(AGAIN_AFTER).await;
-    }
-    panic!("{operation:?} {:.300} is never answered as it should be: {last:?}", body.to_string())
+async fn ask_until(stage: &Stage, operation: Operation, body: Json, is_so: impl Fn(u16, &Json) -> bool) -> Json {
+    let wanted = |status, answer: &Json| is_so(status, answer).then(|| answer.clone());
+    ASKING.until(&stage.cluster, (operation, body), wanted).await.unwrap_or_else(|never| panic!("{never}"))
 }
 
 /// The answer, once the request has succeeded.
@@ -50,12 +45,12 @@ pub async fn done(stage: &Stage, operation: Operation, body: Json) -> Json {
 
 /// The same, once it says so.
 pub async fn becomes(stage: &Stage, operation: Operation, body: Json, is_so: impl Fn(&Json) -> bool) -> Json {
-    ask_until(stage, operation, &body, |status, answer| status == 200 && is_so(answer)).await
+    ask_until(stage, operation, body, |status, answer| status == 200 && is_so(answer)).await
 }
 
 /// What is broken, if the request is not refused with these words.
 pub async fn unrefused(stage: &Stage, operation: Operation, body: Json, words: &str) -> Option<String> {
-    let answer = ask_until(stage, operation, &body, |status, _| status < 500).await.to_string();
+    let answer = ask_until(stage, operation, body, |status, _| status < 500).await.to_string();
     (!answer.contains(words)).then(|| format!("{operation:?} is not refused with {words:?}: {answer:.300}"))
 }
 

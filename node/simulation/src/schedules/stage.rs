@@ -2,7 +2,7 @@
 
 use super::Played;
 use crate::{
-    client::{Begun, begin, create_table},
+    client::{Begun, ask_node, begin, create_table, end},
     cluster::Cluster,
     run::runtime,
     stores::Stores,
@@ -220,14 +220,12 @@ impl Stage {
 
     /// A request, worked on as a task of the node; `None`: no answer in time.
     pub async fn ask(&self, through: NodeId, operation: Operation, body: Json, patience: Duration) -> Option<Answer> {
-        let begun = self.begin(through, operation, body)?;
-        self.end(begun, patience).await
+        ask_node(&self.cluster, through, (operation, &body), patience).await
     }
 
     /// Waits for the answer to a request; `None`: none in time.
     pub async fn end(&self, begun: Begun, patience: Duration) -> Option<Answer> {
-        let (status, body) = tokio::time::timeout(patience, begun).await.ok()?.ok()?;
-        Some((status, serde_json::from_slice(&body).expect("answers are JSON")))
+        end(begun, patience).await
     }
 
     /// Hands a request to a node; `None`: it does not run.

@@ -7,6 +7,7 @@ mod reports;
 
 use super::story::{Items, KEYS, Story, Told, ensure, small, tell};
 use crate::{
+    client::ended_job,
     schedules::{
         Played,
         asking::{attributes, becomes, done, keys, with},
@@ -86,8 +87,8 @@ impl Story<'_> {
 
     /// Waits for a job's end, and looks whether its description has these members.
     async fn ends(&self, (describe, job): (Api, Json), expected: Json) -> Told<Json> {
-        let told = |answer: &Json| answer.as_object().and_then(|all| all.values().next().cloned()).unwrap_or_default();
-        let ended = told(&becomes(self.stage, describe, job, |answer| told(answer).get("EndTime").is_some()).await);
+        let answer = becomes(self.stage, describe, job, |answer| ended_job(answer).is_some()).await;
+        let ended = ended_job(&answer).cloned().unwrap_or_default();
         ensure(with(ended.clone(), expected.clone()) == ended, || format!("it has not {expected}: {ended}"))?;
         Ok(ended)
     }
