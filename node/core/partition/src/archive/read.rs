@@ -174,8 +174,9 @@ impl Read for ShowArchive {
             return Ok(Err(refusal));
         }
         let mut status = state.parts.archive.clone().unwrap_or_default();
-        // Of the chain that is furthest: one that is being copied is not restored from before it is whole.
-        if let Some(stored) = status.chains.values().map(|cursor| cursor.log.up_to).max() {
+        // Of the furthest chain among those with a whole copy, if there is one: a new chain begins at the last change, and has nothing.
+        let standings = status.chains.values().map(|cursor| (cursor.copied_at().is_some(), cursor.log.up_to));
+        if let Some((_, stored)) = standings.max() {
             let lacking = changes_after(stored, 1, state, rows)?;
             status.stored_ms = lacking.first().map(|record| happened_ms(record, state).saturating_sub(1));
         }

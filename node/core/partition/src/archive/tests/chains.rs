@@ -63,6 +63,17 @@ fn the_log_is_kept_for_the_slowest_chain_and_stored_as_far_as_the_fastest_is() {
 }
 
 #[test]
+fn nothing_counts_as_stored_that_only_a_chain_without_its_copy_has() {
+    let mut leader = with_chains(&[1, 2]);
+    tell(&mut leader, MoveChain::Copy { chain: FIRST, files: 0, file: None, to: done(1) });
+    store(&mut leader, FIRST, logged(1, 0, 0));
+    store(&mut leader, SECOND, logged(3, 0, 0));
+    assert_eq!(ask(&leader, ShowArchive).stored_ms, Some(2_999));
+    tell(&mut leader, MoveChain::Copy { chain: SECOND, files: 0, file: None, to: done(3) });
+    assert_eq!(ask(&leader, ShowArchive).stored_ms, None);
+}
+
+#[test]
 fn a_copy_goes_on_only_from_where_it_stands() {
     let mut leader = with_chains(&[1, 2]);
     let other = cursor(&leader, FIRST);
