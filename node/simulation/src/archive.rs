@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 /// More often than chains are forgotten.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Of the reason for which a chain breaks at its quota.
-const FELL_BEHIND: &str = "behind the changes of a partition";
+pub(crate) const FELL_BEHIND: &str = "behind the changes of a partition";
 
 /// Notes, for ever, what fails for no good reason. The simulated store loses and changes nothing, so a chain may break only at its quota,
 /// and a restore may fail only with its chain.

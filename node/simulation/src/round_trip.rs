@@ -2,6 +2,7 @@
 //! restored, and both tables must be equal. The workload `restore` judges what restores hold.
 
 use crate::{
+    archive::FELL_BEHIND,
     client::{done, ended_job, scan, until},
     cluster::Cluster,
     wire::create_table,
@@ -19,13 +20,16 @@ const MOMENT_GONE: [&str; 2] = ["#PointInTimeRecoveryUnavailableException", "#In
 /// Before the moment is chosen.
 const PAUSE_MOST: Duration = Duration::from_secs(6);
 
-/// One such trip. It ends early where the workload has taken the moment away, by ending point-in-time recovery or by breaking its chain.
+/// One such trip. It ends early where the moment is gone: the workload has ended point-in-time recovery, or the chain has outgrown its quota.
 pub async fn round_trip(cluster: Arc<Cluster>, table: String) -> Result<(), String> {
     cluster.stores.buckets.make(BUCKET);
     let (pause, is_bulk) = cluster.world.throw(|dice| (dice.between(Duration::ZERO, PAUSE_MOST), dice.chance(500)));
     tokio::time::sleep(pause).await;
     let Some(export) = begin(&cluster, &table).await? else { return Ok(()) };
     let exported = ended(&cluster, Operation::DescribeExport, json!({"ExportArn": export})).await?;
+    if exported["FailureMessage"].as_str().is_some_and(|why| why.contains(FELL_BEHIND)) {
+        return Ok(());
+    }
     let manifest = exported["ExportManifest"].as_str().ok_or_else(|| format!("an export has failed: {exported}"))?;
     let data = json!({"S3Bucket": BUCKET, "S3KeyPrefix": manifest.replace("manifest-summary.json", "data/")});
     if is_bulk {

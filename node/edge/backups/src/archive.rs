@@ -180,7 +180,13 @@ impl Archive {
             return Err(ArchiveError::Lost(FORKED.to_owned()));
         }
         let read = async { self.store.at(self.store.manifest(&folder.manifest(None)).await?, at_ms).await };
-        self.break_if_damaged(id, read.await).await
+        match (read.await, &chain.failure) {
+            // A broken chain lacks its last moments though its files may be sound. Why it broke is what the operator needs to know.
+            (Err(error), Some(reason)) if error.is_damage() => {
+                Err(ArchiveError::Lost(format!("the archive does not have that moment, as {reason}")))
+            }
+            (read, _) => self.break_if_damaged(id, read).await,
+        }
     }
 
     /// Breaks a chain in which another history was found, and marks for all readers where it ends: at the last moment that every partition has

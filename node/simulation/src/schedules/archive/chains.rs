@@ -2,6 +2,7 @@
 
 use super::story::{Items, KEYS, Story, Told, ensure, small, tell};
 use crate::{
+    archive::FELL_BEHIND,
     schedules::{
         Played,
         stage::{AMPLE, HOLDERS, Stage},
@@ -24,7 +25,7 @@ use tokio::time::sleep;
 const AHEAD_MS: u64 = 5;
 
 /// The store is away until partitions have more unstored changes than they may keep. Writes go on, the window begins anew and is never said
-/// to be off, and a backup from before stays.
+/// to be off, a backup from before stays, and a restore that waited for these changes says why it fails.
 pub(in crate::schedules) fn quota(seed: u64) -> Played {
     tell(seed, Settings { unstored_bytes_max: 2_000, ..small() }, async |story| {
         story.recover().await?;
@@ -32,6 +33,9 @@ pub(in crate::schedules) fn quota(seed: u64) -> Played {
         let (backup, (before, expected)) = (story.available(&arn).await?, story.moment().await);
         let (earliest_ms, _) = story.window().await?;
         sleep(Duration::from_secs(1)).await;
+        story.stores.trouble(|call| call.key.contains("/log-").then_some(Trouble::Away));
+        story.write(1).await?;
+        let waiting = story.begin_restore(&story.moment().await.0).await?;
         story.stores.trouble(move |_| Some([Trouble::Away, Trouble::Stalled][(seed % 2) as usize]));
         let by = story.stage.now() + Duration::from_secs(5);
         while story.window().await?.0 == earliest_ms {
@@ -41,6 +45,9 @@ pub(in crate::schedules) fn quota(seed: u64) -> Played {
         story.write(KEYS).await?;
         story.stores.heal();
         story.recover().await?;
+        story.until("the end of a restore's table", |story| story.catalog().table(&waiting).is_none()).await?;
+        let why = story.catalog().archive.restores.values().find_map(|restore| restore.failure.clone());
+        ensure(why.as_ref().is_some_and(|why| why.contains(FELL_BEHIND)), || format!("a restore fails with {why:?}"))?;
         story.is_refused(&before).await?;
         story.restores(&backup, &expected).await?;
         let (after, expected) = story.moment().await;
