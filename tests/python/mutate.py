@@ -19,6 +19,8 @@ from collections import Counter
 from contextlib import contextmanager
 from pathlib import Path
 
+from reach import MUTANT
+
 ROOT = Path(__file__).parents[2]
 CRATES = ["partition", "catalog", "changelog", "item", "expression", "trigger"]
 HARMLESS = "node/core/mutants/harmless.toml"
@@ -77,7 +79,13 @@ def possible(tool, crates, *more):
     for mutant in mutants:
         mutant["kind"] = re.sub(r"^node/core/(\S+?):\d+:\d+", r"\1", mutant["name"])
         mutant["line"] = (COPY / mutant["file"]).read_text().split("\n")[mutant["span"]["start"]["line"] - 1]
-    return mutants
+    return [mutant for mutant in mutants if not is_in_a_mistake(mutant)]
+
+
+def is_in_a_mistake(mutant):
+    """Whether it changes code that runs only when `make test-mutants` has the product make a mistake."""
+    text = (COPY / mutant["file"]).read_text()
+    return any(found.start(2) <= offset(text, mutant["span"]["start"]) < found.end(2) for found in MUTANT.finditer(text))
 
 
 def is_meant(entry, mutant):
