@@ -97,6 +97,11 @@ pub(crate) fn version_of(region: RegionId, written: Timestamp) -> Timestamp {
     }
 }
 
+/// The version with which a region deletes an item that has expired. Elsewhere it may have been renewed by now: every later write is to win.
+pub(crate) fn expiry_version(expired: Timestamp, region: RegionId) -> Timestamp {
+    expired.next(0, region.0)
+}
+
 /// Adds the tombstones that writes of these rows' items read.
 pub(crate) fn with_tombstones(mut rows: Vec<Vec<u8>>, state: &PartitionState) -> Vec<Vec<u8>> {
     if state.parts.regions.region().is_some() {
@@ -123,11 +128,13 @@ impl Reading<'_> {
         }
     }
 
-    /// The version of an item that is written now, above the one that it replaces.
+    /// The version of an item that is written now: above the one that it replaces, and above that one's expiry in any region.
     pub(crate) fn version(&mut self, now: Timestamp, replaced: Timestamp) -> Timestamp {
-        let node = self.region().map_or(now.node, |region| region.0);
+        let region = self.region();
+        let node = region.map_or(now.node, |region| region.0);
         let version = Timestamp { node, wall_ms: self.version_ms(now), ..now };
-        if version > replaced { version } else { replaced.next(0, node) }
+        let outdone = if region.is_some() { expiry_version(replaced, RegionId(u32::MAX)) } else { replaced };
+        if version > outdone { version } else { outdone.next(0, node) }
     }
 
     /// The time in the version of what is written now.

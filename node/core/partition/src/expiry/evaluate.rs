@@ -15,6 +15,7 @@ use crate::{
         write::{self, Images, Target, WriteEffects, WriteError},
     },
     parts::PartChange,
+    regions::expiry_version,
     reply::{Refusal, Reply},
     rows::ReadError,
 };
@@ -85,8 +86,7 @@ fn expire(turn: &Turn<'_>, reading: &mut Reading<'_>, expire: &Expire) -> Result
     for Expired { key, row_key, replaced, image } in expired.into_values() {
         let options = &WriteOptions { by: ChangedBy::TimeToLive, ..WriteOptions::default() };
         let row_key = row_key.to_vec();
-        // Elsewhere the item may have been renewed by now: every later write is to win.
-        let version = reading.region().map_or(turn.timestamp, |region| replaced.next(0, region.0));
+        let version = reading.region().map_or(turn.timestamp, |region| expiry_version(replaced, region));
         let target = Target { table, key: &key, row_key, replaced, version, options, is_accepted: false };
         match (Images { old: Some(image), new: None }).effects_of(target, reading) {
             Ok(WriteEffects { effects: of_item, .. }) => {

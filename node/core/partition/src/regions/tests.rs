@@ -347,23 +347,29 @@ fn a_write_waits_for_the_transaction_on_its_item() {
 
 #[test]
 fn a_renewed_item_outlives_its_expiry_elsewhere() {
-    let time_to_live = TimeToLive { attribute: "t".to_owned(), status: TimeToLiveStatus::Enabled, changed_ms: 0 };
-    let mut world = World::of(&TableDescription { time_to_live: Some(time_to_live), ..table(false, false) });
-    world.write(0, "put a=1 t=100");
-    world.write(0, "put a=2 t=100");
-    world.exchange_all();
-    world.0[1].now_ms = 99_000;
-    world.write(1, "put a=1 t=900");
-    world.0[0].now_ms = 101_000;
-    let window = Window::at(101_000);
-    let rows = world.0[0].replica.store.family(FamilyKind::Items).map(|(key, _)| key.clone());
-    let bounds = key::token_bounds(TABLE, EXPIRIES, Token::MIN, Token::MAX);
-    let due = rows.filter(|key| *key >= bounds.0 && Some(key) < bounds.1.as_ref()).map(Into::into).collect();
-    let expired = world.0[0].write(&Expire { due, window }.into());
-    assert_eq!(expired, Ok(Reply::Expired(2)));
-    world.exchange_all();
-    world.assert_equal();
-    assert_eq!(world.items(0), ["a=1 t=900"]);
+    // The renewal comes later, in the millisecond of the write that expires, or by a clock that is behind that write.
+    for (writer, renewed_ms) in [(0, 99_000), (1, 5_000), (2, 4_000)] {
+        for expiring in [0, 2] {
+            let time_to_live =
+                TimeToLive { attribute: "t".to_owned(), status: TimeToLiveStatus::Enabled, changed_ms: 0 };
+            let mut world = World::of(&TableDescription { time_to_live: Some(time_to_live), ..table(false, false) });
+            world.0[writer].now_ms = 5_000;
+            world.write(writer, "put a=2 t=100");
+            world.write(writer, "put a=1 t=100");
+            world.exchange_all();
+            world.0[1].now_ms = renewed_ms;
+            world.write(1, "put a=1 t=900");
+            let there = &mut world.0[expiring];
+            there.now_ms = 101_000;
+            let rows = there.replica.store.family(FamilyKind::Items).map(|(key, _)| key.clone());
+            let bounds = key::token_bounds(TABLE, EXPIRIES, Token::MIN, Token::MAX);
+            let due = rows.filter(|key| *key >= bounds.0 && Some(key) < bounds.1.as_ref()).map(Into::into).collect();
+            assert_eq!(there.write(&Expire { due, window: Window::at(101_000) }.into()), Ok(Reply::Expired(2)));
+            world.exchange_all();
+            world.assert_equal();
+            assert_eq!(world.items(0), ["a=1 t=900"], "written in {writer}, expired in {expiring}");
+        }
+    }
 }
 
 #[test]

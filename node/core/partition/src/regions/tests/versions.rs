@@ -44,7 +44,7 @@ fn the_floor_rises_to_the_earlier_of_both_clocks_and_never_falls() {
 }
 
 #[test]
-fn a_write_over_a_later_version_is_just_above_it_and_of_this_region() {
+fn a_write_over_a_later_version_is_just_above_its_expiry_and_of_this_region() {
     let new = put("put a=1 n=1");
     let fill = Fill { items: vec![(new.key.clone(), new.item.clone())] };
     for line in ["put a=1", "delete a=1"] {
@@ -53,7 +53,7 @@ fn a_write_over_a_later_version_is_just_above_it_and_of_this_region() {
             tell_all(&mut leader, [Merge { items: vec![written(line, 50_000, ONE)] }.into(), write]);
             assert_eq!(
                 ask(&leader, next_for(ONE)).items[0].version,
-                Timestamp { wall_ms: 50_000, counter: 1, node: OWN.0 }
+                Timestamp { wall_ms: 50_000, counter: 2, node: OWN.0 }
             );
         }
     }
