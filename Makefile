@@ -1,4 +1,4 @@
-# `make run` starts one node, `make test` runs every test. Both do all the set-up on a Debian that has only Rust and make.
+# `make run` starts one node, `make test` runs the tests. Both do all the set-up on a Debian that has only Rust and make.
 # The first build takes about ten minutes on two cores; later ones take seconds.
 
 # Outside the clone: the next clone, and the next CI run, find RocksDB built.
@@ -12,7 +12,9 @@ CI_SEEDS := --seeds 95 --weighted 3 --seconds 15
 
 # Programs of development builds are named by --bin, not -p: cargo then chooses the same features everywhere, and builds each library once.
 
-.PHONY: run regions picture chaos soak reach mutate test trim check counts test-rust test-mutants test-python test-clients test-wasm packages build-packages fix fuzz release package image test-packages help
+.PHONY: run regions picture chaos soak reach mutate test test-full trim check check-docs counts programs build-tests
+.PHONY: test-rust test-scenarios test-seeds test-mutants test-python test-slow test-clients test-wasm
+.PHONY: packages build-packages fix fuzz release package image test-packages help
 
 run: build-packages ## One node on 127.0.0.1:8000 for development. ARGS="--listen 127.0.0.1:9000 --ephemeral" and the like are passed on.
 	cargo run --bin stator -- dev $(ARGS)
@@ -47,35 +49,61 @@ mutate: packages ## Mistakes by machine in what has changed since BASE, or SAMPL
 		$(if $(SAMPLE),--sample $(SAMPLE)) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY)) \
 		$(if $(SIMULATION),--simulation=--schedules --simulation="$(SIMULATION)")
 
-test: packages trim check test-rust reach test-mutants test-python test-clients ## Everything that CI runs.
+test: packages trim ## Everything that CI runs, with the duration of each step.
+	@tests/run
 
-check: ## Form: formatting, lints, documentation, licences, known vulnerabilities.
+test-full: packages trim ## `make test`, then rustdoc, the slow tests and the coverage floors.
+	@tests/run --full
+
+check: ## Form: formatting, lints, licences, known vulnerabilities.
 	cargo fmt --all --check
 	cargo fmt --manifest-path examples/orders/rust/Cargo.toml --check
-	cargo clippy --workspace --all-targets --test simulated --quiet -- -D warnings
-	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --quiet
+	cargo clippy --workspace --all-targets --quiet -- -D warnings
 	@if ! command -v cargo-deny >/dev/null; then echo "skipped: cargo deny (not installed)"; else \
 		cargo deny --log-level error check licenses bans sources || exit 1; \
 		if cargo deny --log-level error fetch db; then cargo deny --offline --log-level error check advisories; \
 		else echo "skipped: known vulnerabilities (their database cannot be had)"; fi; fi
 
+check-docs: ## Builds the documentation of all crates, and fails on warnings.
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --quiet
+
 counts: ## The largest files, functions and types of the node: what to divide next.
 	@python3 tests/python/counts.py
 
-test-rust: ## Unit, property and process tests.
-	cargo build --bin stator --bin stator-chaos --quiet
-	venv=$$(setup/python) && STATOR_AWSLAMBDARIC_PYTHON=$$venv/bin/python cargo test --workspace --quiet
+programs:
+	cargo build --bin stator --bin stator-chaos --bin stator-sim --quiet
 
-test-mutants: ## Has the product make one mistake after the other in the simulation: each must be caught.
-	python3 tests/python/reach.py --mutants
+# Builds and installs everything before the first test, so that no test competes with the compiler.
+build-tests:
+	(setup/python && setup/node $$(setup/python clients) && setup/python dax-1) >/dev/null & \
+		cargo test --workspace --no-run --quiet && wait $$!
+	@$(MAKE) --no-print-directory programs
 
-test-python: ## boto3 and the AWS CLI against one node and three.
-	cargo build --bin stator --bin stator-chaos --quiet
+test-rust: programs ## Unit, property and process tests.
+	venv=$$(setup/python) && nextest=$$(setup/nextest) && STATOR_AWSLAMBDARIC_PYTHON=$$venv/bin/python \
+		$$nextest nextest run --workspace --cargo-quiet -E 'not package(stator-simulation)'
+
+# Keeping freed memory for the next run saves the simulation a tenth of its time.
+test-scenarios test-seeds test-mutants: export MIMALLOC_PURGE_DELAY := -1
+test-scenarios: ## The simulation's scripted scenarios.
+	cargo test --test simulated --quiet
+
+test-seeds: programs ## The simulation's random runs, from fixed seeds.
+	$(CARGO_TARGET_DIR)/debug/stator-sim $(CI_SEEDS)
+
+test-mutants: programs ## Switches on one known bug after the other: the simulation must catch each.
+	$(CARGO_TARGET_DIR)/debug/stator-sim --mutants
+
+test-python: programs ## boto3 and the AWS CLI against one node and three.
+	venv=$$(setup/python) && STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator \
+		$$venv/bin/pytest $(PYTEST) -m 'not slow' tests/python
+
+test-slow: programs ## The Python tests that are marked `slow`, among them the example function in Rust.
 	cargo build --manifest-path examples/orders/rust/Cargo.toml --locked --quiet
-	venv=$$(setup/python) && STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator $$venv/bin/pytest $(PYTEST) tests/python
+	venv=$$(setup/python) && STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator \
+		$$venv/bin/pytest $(PYTEST) -m slow tests/python
 
-test-clients: ## Other people's clients, unmodified, from PyPI and npm, against one node and three.
-	cargo build --bin stator --bin stator-chaos --quiet
+test-clients: programs ## Other people's clients, unmodified, from PyPI and npm, against one node and three.
 	venv=$$(setup/python clients) && modules=$$(setup/node $$venv) && dax=$$(setup/python dax-1) && \
 		STATOR_BINARY=$(CARGO_TARGET_DIR)/debug/stator STATOR_NODE=$$venv/bin/node STATOR_NODE_MODULES=$$modules STATOR_DAX_1=$$dax \
 		$$venv/bin/pytest $(PYTEST) tests/clients
@@ -113,7 +141,7 @@ build-packages:
 fix: ## Formats, and mends what clippy can mend.
 	cargo fmt --all
 	cargo fmt --manifest-path examples/orders/rust/Cargo.toml
-	cargo clippy --workspace --all-targets --test simulated --fix --allow-dirty --allow-staged --quiet
+	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged --quiet
 
 release package image: FEATURES ?= wasm,parquet
 release: build-packages ## The optimised binary, with WebAssembly.

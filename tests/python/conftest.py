@@ -11,6 +11,10 @@ from s3 import S3, Proxy
 NUMBERS = itertools.count(1)
 
 
+def pytest_configure(config):
+    config.addinivalue_line("markers", "slow: runs in `make test-full`, but not in `make test`")
+
+
 @pytest.fixture(scope="session")
 def client(cluster):
     # Of three nodes the last: what it does not lead is forwarded.

@@ -130,11 +130,7 @@ def report(listed):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", help="the arguments of stator-sim; without them the last runs are counted again")
-    parser.add_argument("--mutants", action="store_true", help="hunts the mutants instead, with the same build")
     arguments = parser.parse_args()
-    if arguments.mutants:
-        build()
-        return run(mutants=["stator-sim", "--mutants"])
     if arguments.seeds:
         build()
         run(seeds=["stator-sim", *shlex.split(arguments.seeds)], schedules=["simulated", "--quiet"])

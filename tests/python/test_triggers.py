@@ -334,7 +334,7 @@ def test_what_cannot_be_is_refused(functions, source, function, more, kind, word
     assert told == kind and words.lower() in text.lower(), text
 
 
-@pytest.mark.parametrize("language", [[], ["--rust"]], ids=["python", "rust"])
+@pytest.mark.parametrize("language", [[], pytest.param(["--rust"], marks=pytest.mark.slow)], ids=["python", "rust"])
 def test_the_example_runs(cluster, language):
     keys = {"AWS_ACCESS_KEY_ID": cluster.access_key, "AWS_SECRET_ACCESS_KEY": cluster.secret_key}
     command = [sys.executable, EXAMPLE, cluster.nodes[-1].endpoint, *language]
