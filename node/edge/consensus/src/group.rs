@@ -1,8 +1,8 @@
 //! One replica of one group, as its owner sees it.
 
 use crate::{
-    Activity, ConsensusError, Failure, Leadership, Lease, LogPosition, Member, Members, ProposeError, Status, founding,
-    leader_search, members, quiescence,
+    Activity, ConsensusError, Failure, Leadership, Lease, LogPosition, Member, Members, ProposeError, Status,
+    confirmation, founding, leader_search, members, quiescence,
     raft_types::{Answer, MembershipRecord, Payload, ProposalResult, Types, member, position},
     replica::{Core, Replica, applied_of, fatal_error, leadership},
     runtime,
@@ -214,14 +214,18 @@ impl Group {
         !self.0.leader_search.is_needed()
     }
 
-    /// Whether this replica is a follower that has heard no leader for some seconds, though its group is active. It still names its last
-    /// leader, as it keeps its term until a majority would vote for it. A quiescent one asks its leader instead ([`Group::seek`]).
+    /// Whether this replica has had no contact with its group for some seconds, so that its state may be stale.
+    ///
+    /// - A follower of an active group has not heard its leader. It still names that leader, because it keeps its term
+    ///   until a majority would vote for it. A quiescent follower asks its leader instead ([`Group::seek`]).
+    /// - A leader, active or quiescent, was not confirmed by a majority: call [`Group::confirm_leadership`].
     pub fn is_cut_off(&self) -> bool {
         let replica = &self.0;
+        if replica.leadership.borrow().leads {
+            return !confirmation::is_recent(replica);
+        }
         let is_long_ago = |heard_at| replica.node.now() > heard_at + replica.node.settings.silence_max();
-        !replica.leadership.borrow().leads
-            && !replica.quiescence.is_quiescent()
-            && replica.catch_up.lock().heard_at().is_none_or(is_long_ago)
+        !replica.quiescence.is_quiescent() && replica.catch_up.lock().heard_at().is_none_or(is_long_ago)
     }
 
     /// Whether this replica has applied what its leader had committed shortly before it was last heard. A leader has, once it has applied

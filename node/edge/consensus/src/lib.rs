@@ -10,6 +10,7 @@ mod catch_up;
 mod check;
 mod check_quorum;
 mod commit_notices;
+mod confirmation;
 mod digest;
 mod encoding;
 mod error;

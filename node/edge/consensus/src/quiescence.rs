@@ -207,7 +207,8 @@ pub(crate) async fn quiesce_group(replica: Arc<Replica>) {
     let Some(plan) = running.look(|metrics| plan(&replica, metrics)) else { return };
     // From here on the leader has no lease, and takes no proposal.
     set(&replica, true);
-    let agreed = join_all(plan.followers.iter().map(|(to, node)| ask_to_quiesce(&replica, &plan, *to, *node))).await;
+    let asked = plan.followers.iter().map(|(to, node)| ask_to_quiesce(&replica, (plan.vote, plan.last), *to, *node));
+    let agreed = join_all(asked).await;
     let same = running
         .look(|metrics| self::plan(&replica, metrics))
         .is_some_and(|now| (now.vote, now.last) == (plan.vote, plan.last));
@@ -222,8 +223,13 @@ pub(crate) async fn quiesce_group(replica: Arc<Replica>) {
     wake(&replica, &running);
 }
 
-async fn ask_to_quiesce(replica: &Replica, plan: &Plan, to: ReplicaId, node: NodeId) -> bool {
-    let request = Request { to: to.0, vote: plan.vote, body: RequestBody::Quiesce { last: plan.last } };
+pub(crate) async fn ask_to_quiesce(
+    replica: &Replica,
+    (vote, last): (VoteRecord, LogPosition),
+    to: ReplicaId,
+    node: NodeId,
+) -> bool {
+    let request = Request { to: to.0, vote, body: RequestBody::Quiesce { last } };
     let deadline = Duration::from_millis(2 * replica.node.settings.heartbeat_ms);
     let answer = replica.node.call(node, Service::Raft, encode(&request), deadline).await;
     answer.is_ok_and(|answer| decode(&answer) == Ok(Response::Quiescent))

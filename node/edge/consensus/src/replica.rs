@@ -8,6 +8,7 @@ use crate::{
     CLOCK_RATIO, ConsensusError, Failure, LENT_FOR, Leadership, LogPosition, StateMachine,
     catch_up::CatchUp,
     check_quorum::CheckQuorum,
+    confirmation::Confirmation,
     encoding::PurgeMark,
     leader_search::{self, LeaderSearch},
     link::Links,
@@ -95,6 +96,7 @@ pub(crate) struct Replica {
     lent_until_ms: AtomicU64,
     pub(crate) quiescence: Quiescence,
     pub(crate) check_quorum: CheckQuorum,
+    pub(crate) confirmation: Confirmation,
     pub(crate) leader_search: LeaderSearch,
     /// A follower needs a snapshot: purge all applied entries, as openraft sends none before that.
     pub(crate) purge_all: AtomicBool,
@@ -127,6 +129,7 @@ impl Replica {
             lent_until_ms: AtomicU64::new(0),
             quiescence: Quiescence::new(now),
             check_quorum: CheckQuorum::default(),
+            confirmation: Confirmation::default(),
             leader_search: LeaderSearch::default(),
             purge_all: AtomicBool::new(false),
             failed: Mutex::new(None),

@@ -96,7 +96,8 @@ impl Settings {
         Duration::from_millis(self.election_ms_max)
     }
 
-    /// A follower that has heard no leader for this long counts as cut off. An election and its repetition fit into it.
+    /// A follower that has heard no leader for this long counts as cut off, and so does a leader that no majority has
+    /// confirmed. An election and its repetition fit into it.
     pub(crate) fn silence_max(&self) -> Duration {
         4 * self.no_vote()
     }

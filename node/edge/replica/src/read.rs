@@ -127,13 +127,19 @@ pub(crate) async fn strong(
     }
 }
 
-/// Sees some earlier state, of a replica that has caught up and hears its leader.
+/// Sees some earlier state, of a replica that has caught up and is in contact with its group.
 pub(crate) async fn eventual(
     shared: &Arc<Shared>,
     group: &Group,
     request: &Request,
     leadership: Leadership,
 ) -> Result<Reply, Refusal> {
+    if leadership.leads && group.is_cut_off() {
+        // Boxed, because this is rare and its future is large.
+        if Box::pin(group.confirm_leadership(time_left(shared, request)?)).await.is_err() {
+            return unavailable("no majority confirms its leadership");
+        }
+    }
     if leadership.leader.is_none() || !group.knows_leader() || group.is_cut_off() {
         return Err(Refusal::Unavailable("it does not hear its leader".to_owned()));
     }

@@ -9,7 +9,8 @@ use std::{sync::Arc, time::Duration};
 pub enum Consistency {
     /// Everything that was acknowledged before it began: answered by the leader, under its lease.
     Strong,
-    /// Some earlier state, from any replica that has caught up and has heard its leader lately.
+    /// Some earlier state, from any replica that has caught up. A replica that is cut off from its group stops
+    /// answering within five seconds: a follower needs contact with its leader, and a leader with a majority.
     Eventual,
 }
 

@@ -137,6 +137,34 @@ async fn a_follower_that_is_cut_off_from_an_active_group_answers_only_for_some_s
 }
 
 #[tokio::test(start_paused = true)]
+async fn eventual_read_on_a_cut_off_leader_fails_after_five_seconds() {
+    for (setup, idle) in [(Setup::default(), SECOND), (Setup::quiescing(), 30 * SECOND)] {
+        let [leader, _second, _third] = setup.voters().await;
+        sleep(idle).await;
+        leader.submit(leader.node.eventual(get("a"))).await.unwrap();
+        leader.node.cut_off();
+        sleep(2 * SECOND).await;
+        leader.submit(leader.node.eventual(get("a"))).await.unwrap();
+        sleep(4 * SECOND).await;
+        assert_unavailable(leader.submit(leader.node.eventual(get("a"))).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn eventual_read_on_a_quiescent_leader_with_a_majority_leaves_the_group_quiescent() {
+    let [leader, follower, third] = Setup::quiescing().voters().await;
+    leader.quiescent().await;
+    third.node.cut_off();
+    for _ in 0..3 {
+        sleep(100 * SECOND).await;
+        leader.submit(leader.node.eventual(get("a"))).await.unwrap();
+        for host in [&leader, &follower] {
+            assert_ne!(host.replica.group().activity(), stator_consensus::Activity::Active);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn rows_that_are_dropped_under_a_read_are_not_told_as_missing_or_damaged() {
     let drops: [fn(&Node, &Machine); 3] = [
         |_, machine| drop(machine.install()),
