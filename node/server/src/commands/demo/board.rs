@@ -119,6 +119,13 @@ impl Board {
         self.events.drain(..self.events.len().saturating_sub(EVENTS_KEPT));
     }
 
+    /// Tells an event unless it would repeat the last line, as when a verdict changes back and forth unremarked.
+    pub fn tell_unless_repeated(&mut self, event: String) {
+        if self.events.back().is_none_or(|(_, last)| *last != event) {
+            self.tell(event);
+        }
+    }
+
     pub fn close(&mut self) {
         self.is_open = false;
         self.tell("the shop closes: is every order there?");
@@ -194,5 +201,20 @@ impl Abroad {
         let latest = self.ways.back().map(|(written, read)| *read - *written);
         let oldest = self.under_way.values().next().map(|written| now - *written);
         latest.max(oldest).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tell_unless_repeated_drops_only_a_repeat_of_the_last_event() {
+        let mut board = Board::new(std::iter::empty(), String::new());
+        for event in ["well", "well", "gone", "well"] {
+            board.tell_unless_repeated(event.to_owned());
+        }
+        let told: Vec<_> = board.events.iter().skip(1).map(|(_, event)| event).collect();
+        assert_eq!(told, ["well", "gone", "well"]);
     }
 }

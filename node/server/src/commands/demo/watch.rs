@@ -86,7 +86,7 @@ fn note(board: &mut Board, region: usize, status: &StatusReply) {
     (region.verdict, region.is_taken_over) = (Some(verdict), is_taken_over);
     // While a cluster forms, nothing of that is news.
     if region.was_well {
-        events.into_iter().for_each(|event| board.tell(event));
+        events.into_iter().for_each(|event| board.tell_unless_repeated(event));
     }
 }
 
