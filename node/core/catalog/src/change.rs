@@ -202,6 +202,8 @@ pub enum Change {
         partition: PartitionId,
         epoch: u64,
     },
+    /// Makes this cluster a clone: see [`crate::clone`].
+    ResetIdentity(crate::clone::NewIdentity),
 }
 
 impl From<ArchiveChange> for Change {
@@ -220,6 +222,7 @@ impl Change {
             | Change::Import(_)
             | Change::Bulk(_)
             | Change::ReversePlan { .. } => 4,
+            Change::ResetIdentity(_) => 5,
             _ => 0,
         }
     }
@@ -286,6 +289,7 @@ impl Change {
             | Change::CreateSystemTable { .. }
             | Change::Region(_)
             | Change::Authority(_)
+            | Change::ResetIdentity(_)
             | Change::Accelerator(AcceleratorChange::Accelerate { .. } | AcceleratorChange::AddNode { .. })
             | Change::Once { .. } => self,
         }

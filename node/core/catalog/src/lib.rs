@@ -13,6 +13,7 @@ pub mod archive;
 pub mod authority;
 mod catalog;
 pub mod change;
+pub mod clone;
 pub mod cluster;
 pub mod codec;
 pub mod decommission;

@@ -21,7 +21,7 @@ pub enum CatalogRefusal {
     JoinTokensMax { max: usize },
     #[error("node {0} does not exist or was removed")]
     NoSuchNode(NodeId),
-    #[error("node {id} has started {known} times already, not {shown}: its data directory was copied or set back")]
+    #[error("node {id} has started {known} times already, not {shown}: its data directory was copied or rolled back")]
     DirectorySetBack { id: NodeId, known: u64, shown: u64 },
     #[error("the data has format {needed}, this program reads up to {reads}: start the version that wrote it or later")]
     OldProgram { reads: u32, needed: u32 },

@@ -41,6 +41,7 @@ impl Catalog {
             Change::RemoveNode { id } => self.remove_node(id),
             Change::Decommission(change) => change.make(self),
             Change::Recover(change) => change.make(self, at),
+            Change::ResetIdentity(identity) => identity.make(self, at),
             Change::AddJoinToken { token, expires_ms, nodes_max } => {
                 let made = JoinToken { created_ms: at.now_ms, expires_ms, nodes_max, nodes: Vec::new() };
                 self.add_join_token(token, made)

@@ -10,6 +10,7 @@ mod access;
 mod births;
 mod catalog;
 mod clock;
+pub mod clone;
 mod contributors;
 mod decommission;
 mod door;

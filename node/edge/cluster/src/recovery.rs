@@ -88,6 +88,8 @@ pub(crate) fn survey(host: &Host) -> Result<Survey, DiskError> {
 pub struct Plan {
     change: Recover,
     pub record: Recovery,
+    /// The tables of which some partition, or a partition of an index, has no surviving replica.
+    pub(crate) incomplete_tables: BTreeSet<String>,
 }
 
 impl Plan {
@@ -114,7 +116,13 @@ impl Plan {
         match change.groups.get(&PartitionId::CATALOG) {
             Some(None) => Err(RecoveryError::NoCatalog),
             _ if change.groups.is_empty() => Err(RecoveryError::NotNeeded),
-            _ => Ok(Plan { record: change.record(&catalog, node.environment().clock.wall_ms()), change }),
+            _ => {
+                let emptied = change.groups.iter().filter(|(_, survivor)| survivor.is_none());
+                let tables = emptied.filter_map(|(id, _)| catalog.owning_table(catalog.partition(*id)?.table));
+                let incomplete_tables = tables.map(|table| table.name.clone()).collect();
+                let record = change.record(&catalog, node.environment().clock.wall_ms());
+                Ok(Plan { change, record, incomplete_tables })
+            }
         }
     }
 

@@ -250,6 +250,7 @@ impl Catalog {
         }
         if let Some(table) = self.tables.remove(&id) {
             self.table_ids.remove(&table.name);
+            self.system_table_ids.remove(&table.name);
             self.insights.remove(&id);
             self.accelerations.remove(&id);
             self.resource_policies.0.remove(&(id, None));

@@ -4,6 +4,7 @@ mod access_keys;
 mod authority;
 mod capacity;
 mod changes;
+mod clone;
 mod deletion;
 mod descriptions;
 mod functions;
