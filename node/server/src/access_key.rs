@@ -1,6 +1,6 @@
 //! New access keys, and the first one of a cluster.
 
-use crate::{error::ServerError, identity, show};
+use crate::{error::ServerError, identity, logging, show};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use stator_catalog::{Change, Secret};
 use stator_cluster::{ChangeError, Node};
@@ -79,7 +79,7 @@ pub async fn ensure_root(
         Some(given) => (given, RootKey::Given),
         None => {
             let pair = KeyPair::generate(random);
-            let root = if io::stdout().is_terminal() {
+            let root = if io::stdout().is_terminal() && !logging::is_json() {
                 RootKey::Shown(pair.clone())
             } else {
                 // Before the cluster takes it: a key that nobody knows would be of no use.

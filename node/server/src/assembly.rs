@@ -9,10 +9,11 @@ use crate::{
     edge::{Edge, serve},
     error::ServerError,
     functions::{self, NodeFunctions},
-    membership::{Standing, introduce},
+    incarnations::RollbackGuard,
+    membership::Standing,
     objects::ObjectStores,
     open_files::OpenFiles,
-    renewal,
+    reload, renewal,
     settings::{
         Place, Target, TtlChanges, accelerator::AcceleratorSettings, audit::AuditSettings, functions::FunctionSettings,
         size::Size,
@@ -98,6 +99,11 @@ impl NodeSettings {
         settings
     }
 
+    /// Addresses at which a node of the cluster may be found, beside those that the data directory has.
+    fn seeds(&self) -> Vec<String> {
+        self.peers.iter().flat_map(|peers| &peers.join).map(|joining| joining.address.clone()).collect()
+    }
+
     fn gateway(&self) -> stator_gateway::Settings {
         stator_gateway::Settings {
             authentication: self.authentication,
@@ -145,6 +151,7 @@ pub struct Running {
     rows: Arc<RocksRows>,
     failure: Arc<watch::Sender<Option<String>>>,
     background: Vec<JoinHandle<()>>,
+    rollback_guard: RollbackGuard,
     /// Dropped last: nobody else may open the data before all of it is closed.
     pub directory: DataDirectory,
 }
@@ -183,23 +190,28 @@ impl OpenedParts {
 /// Runs a node until it is told to stop, which it may be while it still starts. `greet` is called once it serves.
 pub async fn run(node_settings: NodeSettings, greet: impl FnOnce(&Running)) -> Result<(), ServerError> {
     let mut signals = Signals::listen()?;
+    let tls = node_settings.tls.as_ref().map(Tls::load).transpose()?;
+    // `stator dev` is a foreground tool, and ends with its terminal.
+    if node_settings.peers.is_some() {
+        signals = signals.without_hangup();
+        reload::on_hangup(tls.clone())?;
+    }
     let running = tokio::select! {
         biased;
         // As after a crash, the next start begins anew.
         () = signals.next() => return Ok(()),
-        running = start(node_settings) => running?,
+        running = start(node_settings, tls) => running?,
     };
     greet(&running);
     running.until_stopped(signals).await
 }
 
 /// Starts a node. When this returns, it serves.
-async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> {
+async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Running, ServerError> {
     // What a node writes is for its user only, also where a library makes the file.
     umask(Mode::RWXG | Mode::RWXO);
     let files = OpenFiles::claim(node_settings.storage.table_files_max);
     node_settings.storage.table_files_max = files.tables;
-    let tls = node_settings.tls.as_ref().map(Tls::load).transpose()?;
     // Before anything is written: a path that is too long, or a port that is taken, leaves no trace.
     let admin_path = admin::socket_path(&node_settings.data)?;
     check_free(&node_settings.data).await?;
@@ -213,13 +225,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
 
     let (client_address, is_tls) = (sockets.client_address()?, tls.is_some());
     let peer_address = node_settings.peers.is_some().then(|| addresses.peer.clone());
-    let network = Arc::new(TonicNetwork::new(
-        standing.transport_identity(),
-        opened.environment.clone(),
-        standing.credentials.read()?,
-        &mut opened.registry,
-    )?);
-    introduce(&network, &standing.member);
+    let (network, rollback_guard) = standing.network(&node_settings, &opened.environment, &mut opened.registry)?;
     let mut gateway = node_settings.gateway();
     files.bound(&mut gateway);
     let waiting = Waiting::new(&node_settings.data, (&sockets, &tls), &gateway, &standing.member)?;
@@ -247,7 +253,8 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         consensus_settings: settings.consensus.clone(),
         failure: opened.failure.clone(),
     };
-    let node = start_node(parts, &mut opened, &network, (waiting, audit.clone())).await?;
+    let starting = start_node(parts, &mut opened, &network, (waiting, audit.clone()));
+    let node = rollback_guard.admit(&node_settings.seeds(), starting).await?;
     standing.joined()?;
     node.run("renewal", renewal::take_part(node.clone(), network.clone(), standing.credentials.clone()));
     let links = Links::start(&node, network.clone(), &mut opened.registry);
@@ -302,6 +309,7 @@ async fn start(mut node_settings: NodeSettings) -> Result<Running, ServerError> 
         rows: opened.rows,
         failure: opened.failure,
         background,
+        rollback_guard,
         directory: opened.directory,
     })
 }
@@ -395,7 +403,7 @@ impl Running {
             biased;
             reason = failed(&mut failure) => return Err(ServerError::Stopped(reason)),
             removed = removal(&self.node, &self.network) => {
-                removed?;
+                removed.map_err(|error| self.rollback_guard.classify(error))?;
                 tracing::info!("this node was removed from the cluster; to come back it has to join with an empty directory");
             }
             () = signals.next() => {}

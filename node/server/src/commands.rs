@@ -4,6 +4,7 @@ mod audit;
 mod authority;
 mod backups;
 pub mod check;
+mod clone;
 pub mod connection;
 pub mod demo;
 mod dev;
@@ -39,6 +40,7 @@ pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
         Command::Keys { command, target } => ask(keys::run(command, target)),
         Command::Nodes { command, target } => ask(nodes::run(command, target)),
         Command::Recover(settings) => ask(recover::run(settings)),
+        Command::Clone(settings) => clone::run(&settings),
         Command::Regions { command, target } => ask(regions::run(command, target)),
         Command::JoinSecret { command, wanted, target } => ask(join_secret::run(command, wanted, target)),
         Command::Authority { command, target, json } => ask(authority::run(command, target, json)),

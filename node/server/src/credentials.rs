@@ -5,7 +5,8 @@ use crate::{
     identity::{cluster_name, replace},
 };
 use bytes::Bytes;
-use stator_catalog::{Authorities, Catalog, FIRST_NODE, Secret};
+use stator_catalog::{Authorities, Catalog, Secret};
+use stator_item::NodeId;
 use stator_transport::{Authority, Credentials, NodeKey, TransportError};
 use std::{
     fs::{self, DirBuilder},
@@ -35,10 +36,10 @@ impl CredentialFiles {
     }
 
     /// Makes the authority of a new cluster, and the first node's certificate.
-    pub fn found(&self, cluster: &str) -> Result<(), ServerError> {
+    pub fn found(&self, cluster: &str, node: NodeId) -> Result<(), ServerError> {
         let authority = Authority::create(cluster)?;
         let key = NodeKey::generate()?;
-        let certificate_pem = authority.sign(FIRST_NODE, &key.public_key)?;
+        let certificate_pem = authority.sign(node, &key.public_key)?;
         let ca_pem = authority.certificate_pem().to_owned();
         self.save(&Credentials { ca_pem, certificate_pem, key_pem: key.key_pem })?;
         self.write(AUTHORITY_KEY, &authority.key_pem())
@@ -114,7 +115,7 @@ pub fn new_authority(cluster_id: u128) -> Result<Secret<Bytes>, TransportError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use stator_catalog::{Change, ClusterIdentity, NodeInfo, Stamp};
+    use stator_catalog::{Change, ClusterIdentity, FIRST_NODE, NodeInfo, Stamp};
     use std::os::unix::fs::PermissionsExt;
 
     fn catalog(cluster_id: u128, authority: Secret<Bytes>) -> Catalog {
@@ -130,7 +131,7 @@ mod tests {
     fn the_authority_goes_into_the_catalog_whole_and_leaves_no_key_behind() {
         let data = tempfile::tempdir().expect("a directory");
         let files = CredentialFiles::of(data.path());
-        files.found(&cluster_name(5)).expect("made");
+        files.found(&cluster_name(5), FIRST_NODE).expect("made");
         for entry in fs::read_dir(data.path().join("tls")).expect("it is there") {
             let mode = entry.and_then(|entry| entry.metadata()).expect("readable").permissions().mode();
             assert_eq!(mode & 0o777, 0o600);
@@ -150,7 +151,7 @@ mod tests {
     fn certificate_and_key_are_one_file_and_a_former_release_had_two() {
         let data = tempfile::tempdir().expect("a directory");
         let files = CredentialFiles::of(data.path());
-        files.found(&cluster_name(5)).expect("made");
+        files.found(&cluster_name(5), FIRST_NODE).expect("made");
         let made = files.read().expect("readable");
         assert!(made.key_pem.starts_with(KEY_BEGINS) && !made.certificate_pem.contains(KEY_BEGINS));
         files.write(NODE, &made.certificate_pem).expect("written");

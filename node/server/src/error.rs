@@ -1,7 +1,7 @@
 //! Why the program ends without success. Each text says what to do where something can be done.
 
 use crate::identity::IdentityError;
-use stator_cluster::{ChangeError, ClusterError};
+use stator_cluster::{ChangeError, ClusterError, clone::CloneError};
 use stator_environment::DiskError;
 use stator_gateway::GatewayError;
 use stator_storage::DirectoryError;
@@ -43,6 +43,15 @@ pub enum ServerError {
     /// A running node must not go on.
     #[error("the node stops: {0}")]
     Stopped(String),
+    /// The cluster has refused the data directory, at this start or an earlier one.
+    #[error(
+        "{path} is a copy or was rolled back, and will never be accepted again ({reason}). If the original node is \
+         gone, remove this node with `stator nodes remove {node}` on another node, then join with an empty directory. \
+         To start a separate cluster from this data, use `stator clone`"
+    )]
+    StaleDirectory { path: String, node: u64, reason: String },
+    #[error("clone the cluster")]
+    Clone(#[from] CloneError),
 }
 
 impl ServerError {
@@ -51,10 +60,11 @@ impl ServerError {
         move |source| ServerError::Io { action, source }
     }
 
-    /// 2: how the program was called; 1: anything else.
+    /// 2: how the program was called; 78 (`EX_CONFIG` of sysexits.h): a restart cannot help; 1: anything else.
     pub fn exit_code(&self) -> u8 {
         match self {
             ServerError::Usage(_) => 2,
+            ServerError::StaleDirectory { .. } => 78,
             ServerError::CommandLine(error) => error.exit_code() as u8,
             _ => 1,
         }

@@ -3,12 +3,13 @@
 //! Guarantees: a start has its number, one above the last one, on disk before it speaks to anyone; a changed byte in the
 //! file is noticed. Read by a person too: a heading with a checksum, then TOML.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use stator_item::NodeId;
 use std::{
     collections::BTreeMap,
     fs::{self, File, OpenOptions},
     io::{self, Write},
+    marker::PhantomData,
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
@@ -91,18 +92,25 @@ pub fn cluster_name(cluster: u128) -> String {
     format!("{cluster:032x}")
 }
 
-/// The identity file of one data directory.
-pub struct IdentityFile {
+/// The identity file of one data directory, or another file of the same form with content `T`.
+pub struct IdentityFile<T = Identity> {
     path: PathBuf,
+    content: PhantomData<T>,
 }
 
 impl IdentityFile {
     pub fn of(directory: &Path) -> IdentityFile {
-        IdentityFile { path: directory.join(FILE) }
+        IdentityFile::at(directory.join(FILE))
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> IdentityFile<T> {
+    pub fn at(path: PathBuf) -> IdentityFile<T> {
+        IdentityFile { path, content: PhantomData }
     }
 
     /// `None`: there is none yet.
-    pub fn load(&self) -> Result<Option<Identity>, IdentityError> {
+    pub fn load(&self) -> Result<Option<T>, IdentityError> {
         match fs::read(&self.path) {
             Ok(bytes) => self.decode(&bytes).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -111,7 +119,7 @@ impl IdentityFile {
     }
 
     /// On disk, whole, when this returns.
-    pub fn save(&self, identity: &Identity) -> Result<(), IdentityError> {
+    pub fn save(&self, identity: &T) -> Result<(), IdentityError> {
         replace(&self.path, encode(identity).as_bytes()).map_err(self.failed("write"))
     }
 
@@ -120,7 +128,7 @@ impl IdentityFile {
         IdentityError::Missing { path: self.show() }
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<Identity, IdentityError> {
+    fn decode(&self, bytes: &[u8]) -> Result<T, IdentityError> {
         let damaged = |reason: &str| IdentityError::Damaged { path: self.show(), reason: reason.to_owned() };
         let text = std::str::from_utf8(bytes).map_err(|_| damaged("it is no text"))?;
         let (heading, body) = text.split_once('\n').ok_or_else(|| damaged("it is cut short"))?;
@@ -139,7 +147,7 @@ impl IdentityFile {
         toml::from_str(body).map_err(|error| damaged(error.message()))
     }
 
-    fn failed(&self, action: &'static str) -> impl FnOnce(io::Error) -> IdentityError {
+    fn failed(&self, action: &'static str) -> impl FnOnce(io::Error) -> IdentityError + use<T> {
         let path = self.show();
         move |source| IdentityError::Failed { action, path, source }
     }
@@ -149,7 +157,7 @@ impl IdentityFile {
     }
 }
 
-fn encode(identity: &Identity) -> String {
+fn encode(identity: &impl Serialize) -> String {
     let body = toml::to_string(identity).expect("numbers and texts can be written as TOML");
     format!("{HEADING}{FORMAT}, checksum {}\n{body}", checksum_of(&body))
 }

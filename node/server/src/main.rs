@@ -12,12 +12,14 @@ mod error;
 mod functions;
 mod health;
 mod identity;
+mod incarnations;
 mod logging;
 mod membership;
 mod neighbours;
 mod objects;
 mod open_files;
 mod regions;
+mod reload;
 mod renewal;
 mod settings;
 mod show;
@@ -49,6 +51,7 @@ fn main() -> ExitCode {
             // Nobody is left to be told of an output that was closed.
             let _ = told.print();
         }
+        error if logging::is_json() => tracing::error!("{}", error.explain()),
         error => eprintln!("{}", error.explain()),
     }
     ExitCode::from(error.exit_code())

@@ -5,9 +5,11 @@ use crate::{
     credentials::CredentialFiles,
     error::ServerError,
     identity::{Identity, IdentityFile, Membership, State, cluster_name},
+    incarnations::{Incarnations, RollbackGuard},
     neighbours,
     settings::Place,
 };
+use prometheus_client::registry::Registry;
 use stator_catalog::{ClusterIdentity, FIRST_NODE, NodeInfo, NodeState};
 use stator_cluster::{Deadline, Node};
 use stator_environment::{Environment, Network};
@@ -34,6 +36,8 @@ pub struct Standing {
     pub credentials: CredentialFiles,
     identity: Identity,
     pub member: Membership,
+    incarnations: Arc<Incarnations>,
+    transport_identity: stator_transport::Identity,
 }
 
 impl Standing {
@@ -90,15 +94,27 @@ impl Standing {
         identity.starts += 1;
         identity.member = Some(member.clone());
         file.save(&identity)?;
-        Ok(Standing { file, credentials, identity, member })
+        let (node, start, process) = (member.node(), identity.starts, environment.random.next_u64());
+        let (incarnations, history) = Incarnations::begin(directory.path(), node, (start, process))?;
+        let (cluster, address) = (member.cluster_name(), addresses.peer.clone());
+        let transport_identity = stator_transport::Identity { cluster, node, start, process, history, address };
+        Ok(Standing { file, credentials, identity, member, incarnations: Arc::new(incarnations), transport_identity })
     }
 
-    pub fn transport_identity(&self) -> stator_transport::Identity {
-        stator_transport::Identity {
-            cluster: self.member.cluster_name(),
-            node: self.member.node(),
-            start: self.identity.starts,
+    /// Creates the node's network, with the addresses and incarnations of other nodes that were known last.
+    pub fn network(
+        &self,
+        node_settings: &NodeSettings,
+        environment: &Environment,
+        registry: &mut Registry,
+    ) -> Result<(Arc<TonicNetwork>, RollbackGuard), ServerError> {
+        let (identity, credentials) = (self.transport_identity.clone(), self.credentials.read()?);
+        let network = Arc::new(TonicNetwork::new(identity, environment.clone(), credentials, registry)?);
+        for (node, address) in self.member.contacts() {
+            network.introduce(node, address);
         }
+        let guard = RollbackGuard::new(self.incarnations.clone(), network.clone(), node_settings.stores_nothing);
+        Ok((network, guard))
     }
 
     /// What makes the cluster, as long as it may not be made.
@@ -152,6 +168,7 @@ impl Standing {
                     NodeState::Removed => network.forget(other.id),
                     NodeState::Joined => {
                         network.require_start(other.id, other.info.start_counter);
+                        network.set_address(other.id, &other.info.peer_address, other.info.start_counter);
                         contacts.insert(other.id.to_string(), other.info.peer_address.clone());
                     }
                 }
@@ -176,7 +193,7 @@ fn found(place: &Place, credentials: &CredentialFiles, environment: &Environment
         );
     }
     let cluster = environment.random.next_u128();
-    credentials.found(&cluster_name(cluster))?;
+    credentials.found(&cluster_name(cluster), FIRST_NODE)?;
     Ok(Membership {
         cluster,
         node: FIRST_NODE.0,
@@ -266,11 +283,4 @@ fn check_place(member: &Membership, place: &Place) -> Result<(), ServerError> {
     };
     check("--region", &place.region, &member.region)?;
     check("--account-id", &place.account_id, &member.account_id)
-}
-
-/// Tells the network where the nodes known from before are.
-pub fn introduce(network: &TonicNetwork, member: &Membership) {
-    for (node, address) in member.contacts() {
-        network.introduce(node, address);
-    }
 }

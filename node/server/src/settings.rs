@@ -72,6 +72,8 @@ pub enum Command {
     },
     /// Starts anew from the surviving nodes when a majority is lost for good; without --lost it only says what that may lose
     Recover(cluster::RecoverSettings),
+    /// Creates a separate cluster from a snapshot or copy of one node's data directory
+    Clone(cluster::CloneSettings),
     /// Links with other clusters, each a region
     Regions {
         #[command(subcommand)]
@@ -281,7 +283,7 @@ pub struct StartSettings {
     pub peer_advertise: Option<String>,
     /// Join the cluster of the node whose --peer-listen this is
     ///
-    /// Without effect once the node has joined.
+    /// A node that has joined already uses it to find its cluster after addresses have changed.
     #[arg(long, env = "STATOR_JOIN", value_name = "HOST:PORT", help_heading = "Cluster", value_parser = host_and_port)]
     pub join: Option<String>,
     /// A file with what `stator join-secret` printed; not needed where the same user runs that node on this machine

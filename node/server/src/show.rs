@@ -1,6 +1,6 @@
 //! What the commands print on the standard output.
 
-use crate::admin::SILENCE_MAX;
+use crate::{admin::SILENCE_MAX, logging::announce};
 use stator_proto::admin::Node;
 use std::{
     io::{self, Write},
@@ -102,15 +102,15 @@ pub fn access(endpoint_url: &str, region: &str, key_id: &str, secret: &str) -> S
 
 /// What a node says first, its address in the first line.
 pub fn welcome(url: &str) {
-    line(&format!("Stator {} serves DynamoDB's API at {url}", env!("CARGO_PKG_VERSION")));
+    announce(&format!("Stator {} serves DynamoDB's API at {url}", env!("CARGO_PKG_VERSION")));
     if cfg!(debug_assertions) {
-        line("This is a debug build, several times slower than a release (`make release`)");
+        announce("This is a debug build, several times slower than a release (`make release`)");
     }
 }
 
 /// Where clients of the accelerator find a node.
 pub fn accelerator(url: &str) {
-    line(&format!("Clients of DynamoDB Accelerator (DAX) reach it at {url}"));
+    announce(&format!("Clients of DynamoDB Accelerator (DAX) reach it at {url}"));
 }
 
 /// A count with a comma between thousands.

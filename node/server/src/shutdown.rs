@@ -30,6 +30,11 @@ impl Signals {
         })
     }
 
+    /// Leaves SIGHUP to another handler.
+    pub fn without_hangup(self) -> Signals {
+        Signals { hangup: None, ..self }
+    }
+
     /// Waits for the next one.
     pub async fn next(&mut self) {
         let Signals { terminate, interrupt, hangup } = self;

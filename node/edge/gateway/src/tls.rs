@@ -62,7 +62,8 @@ impl Tls {
     }
 
     /// Uses the files if they have changed. If they cannot be used, warns once and keeps the certificate that was in use.
-    fn reload(&self) {
+    /// Blocks shortly on the disk.
+    pub fn reload(&self) {
         let content = self.settings.content();
         if self.current.lock().content == content {
             return;

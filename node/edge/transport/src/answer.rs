@@ -5,20 +5,25 @@
 //! begun runs to its end, whatever becomes of the link.
 
 use crate::{
-    hello::{Caller, Mistrust},
+    hello::{Caller, Mistrust, PROBE_LANE},
     join::{Admission, stranger_address},
     lane::{CONNECT_MAX, Lane, service_numbered},
     link::own_bodies,
     network::Local,
+    probe::IN_USE,
+    processes::Session,
     queue::{Queue, QueueBounds, queue},
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt, future, stream};
 use stator_item::NodeId;
 use stator_proto::link::{Batch, Frame, frame::Kind, link_server};
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{
+    pin::Pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The gRPC service.
@@ -46,8 +51,22 @@ impl link_server::Link for Answerer {
         let first = first.ok_or_else(|| Status::deadline_exceeded("no hello in time"))??;
         let hello = first.and_then(|batch| batch.hello);
         let hello = hello.ok_or_else(|| Status::failed_precondition("the first message is no hello"))?;
+        if hello.lane == PROBE_LANE {
+            // `--join` may name the node itself, as when all nodes share one configuration.
+            if hello.process_id == local.identity.process {
+                return Err(Status::failed_precondition("the node has probed itself"));
+            }
+            local.would_trust(&hello, &caller).map_err(|mistrust| self.refuse(&hello.cluster_id, mistrust))?;
+            let (hello, peer_addresses) = (Some(local.introduction().probe()), local.addresses.addresses());
+            let answer = Batch { hello, peer_addresses, ..Batch::default() };
+            return Ok(Response::new(Box::pin(stream::iter([Ok(answer)]))));
+        }
+        if local.links_are_suspended.load(Ordering::SeqCst) {
+            return Err(Status::unavailable("the node is starting"));
+        }
         let lane = Lane::numbered(hello.lane).ok_or_else(|| Status::failed_precondition("no such lane"))?;
-        let trusted = local.trust(&hello, &caller).map_err(|mistrust| self.refuse(&hello.cluster_id, mistrust))?;
+        let session = local.trust(&hello, &caller).map_err(|mistrust| self.refuse(&hello.cluster_id, mistrust))?;
+        local.learn_address(&hello);
 
         let from = NodeId(hello.node_id);
         let handlers_max = local.limits.handlers_max_of(lane);
@@ -59,11 +78,13 @@ impl link_server::Link for Answerer {
         let clock = local.environment.clock.clone();
         let (answers, batches) = queue(bounds, clock, local.metrics.lane(lane).clone());
         let room = Arc::new(Semaphore::new(handlers_max));
-        let receive = Receive { local: local.clone(), from, lane, answers, room, trusted };
+        let receive = Receive { local: local.clone(), from, lane, answers, room, session };
         local.environment.tasks.spawn("answer link", Box::pin(receive.run(incoming)));
 
         let own = local.introduction().hello(from, lane);
-        let own = Batch { hello: Some(own), frames: Vec::new() };
+        let own = Batch { hello: Some(own), ..Batch::default() };
+        let local = local.clone();
+        let batches = batches.map(move |batch| local.stamp(batch));
         Ok(Response::new(Box::pin(stream::once(future::ready(own)).chain(batches).map(Ok))))
     }
 }
@@ -71,14 +92,18 @@ impl link_server::Link for Answerer {
 impl Answerer {
     /// The codes for [`Mistrust::Stale`] and [`Mistrust::Removed`] tell the caller that it should not run at all.
     fn refuse(&self, cluster: &str, mistrust: Mistrust) -> Status {
-        self.local.metrics.refused_peers.inc();
-        tracing::warn!(cluster, "a node was refused: {mistrust}");
         let text = mistrust.to_string();
-        self.admission.refused(&text, None);
+        // Not reported, because it is normal for a moment after a machine has lost power. The caller logs it.
+        if !matches!(mistrust, Mistrust::InUse(_)) {
+            self.local.metrics.refused_peers.inc();
+            tracing::warn!(cluster, "a node was refused: {mistrust}");
+            self.admission.refused(&text, None);
+        }
         match mistrust {
             Mistrust::Stranger(_) => Status::permission_denied(text),
             Mistrust::Misdirected(_) => Status::failed_precondition(text),
-            Mistrust::Stale(..) => Status::already_exists(text),
+            Mistrust::InUse(_) => Status::new(IN_USE, text),
+            Mistrust::Stale { .. } => Status::already_exists(text),
             Mistrust::Removed(_) => Status::not_found(text),
         }
     }
@@ -91,7 +116,7 @@ struct Receive {
     lane: Lane,
     answers: Queue,
     room: Arc<Semaphore>,
-    trusted: CancellationToken,
+    session: Session,
 }
 
 impl Receive {
@@ -99,7 +124,7 @@ impl Receive {
         let over = || async {
             tokio::select! {
                 biased;
-                () = self.trusted.cancelled() => {}
+                () = self.session.trusted.cancelled() => {}
                 () = self.local.stop.cancelled() => {}
             }
         };
@@ -113,6 +138,7 @@ impl Receive {
             // However the caller ended the link: what it has sent is answered, into nowhere if need be.
             let Ok(Some(mut batch)) = received else { return };
             let arrived = self.local.environment.clock.elapsed();
+            self.session.heard(batch.generation, arrived);
             let bytes = own_bodies(&mut batch.frames);
             metrics.received_bytes.inc_by(bytes as u64);
             metrics.received_frames.inc_by(batch.frames.len() as u64);

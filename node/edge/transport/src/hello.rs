@@ -1,17 +1,17 @@
 //! Who speaks: what each side of a link tells first, and whether to believe it.
 //!
-//! Guarantees: a link stands only between two nodes of one cluster, each the one that the other means; and of several
-//! processes that bear one node's name, only the one with the highest start counter is spoken with. Two with an equal
-//! counter (both copies were started once) are told apart by a number drawn at random: the first one heard stays.
+//! Guarantees: a link stands only between two nodes of one cluster, each the one that the other means. Which process
+//! may speak for a node is decided in `processes.rs`.
 
 use crate::{authority::node_name, lane::Lane, regions::Region, security::bears_name};
-use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 use stator_item::NodeId;
-use stator_proto::link::Hello;
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use stator_proto::link::{Hello, Incarnation};
+use std::{net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
+/// The lane of a hello that is only a probe. Older releases refuse it without recording the sender.
+pub(crate) const PROBE_LANE: u32 = 0;
 /// The format of frames that this program writes and reads.
 const FORMAT_VERSION: u32 = 1;
 
@@ -23,6 +23,12 @@ pub struct Identity {
     pub node: NodeId,
     /// A durable counter of the node's starts: higher at each.
     pub start: u64,
+    /// Random, different for each process, and durable like `start`.
+    pub process: u64,
+    /// The latest processes that ran on this data directory before, the oldest first.
+    pub history: Vec<Incarnation>,
+    /// `host:port` at which other nodes reach this one; empty if it does not listen.
+    pub address: String,
 }
 
 /// Why a node is not spoken with.
@@ -32,11 +38,11 @@ pub(crate) enum Mistrust {
     Stranger(&'static str),
     #[error("{0}")]
     Misdirected(String),
-    #[error(
-        "node {0} speaks with start counter {1}, but another process of it has been heard since: \
-         its data directory was copied or set back"
-    )]
-    Stale(NodeId, u64),
+    #[error("node {node} has an outdated data directory: node {witness} has seen a later state of that node")]
+    Stale { node: NodeId, witness: NodeId },
+    /// Temporary: the other process may have died without closing its connections.
+    #[error("another process is running as node {0}")]
+    InUse(NodeId),
     #[error("node {0} was removed from the cluster")]
     Removed(NodeId),
 }
@@ -57,20 +63,28 @@ pub(crate) enum Caller {
 /// This node's side of a link.
 pub(crate) struct Introduction<'a> {
     pub identity: &'a Identity,
-    pub process: u64,
+    pub generation: u64,
 }
 
 impl Introduction<'_> {
     /// What to tell `to` first.
     pub fn hello(&self, to: NodeId, lane: Lane) -> Hello {
+        Hello { to_node_id: to.0, lane: lane as u32, ..self.probe() }
+    }
+
+    /// The hello of a probe, or of the answer to one.
+    pub fn probe(&self) -> Hello {
         Hello {
             format_version: FORMAT_VERSION,
             cluster_id: self.identity.cluster.clone(),
             node_id: self.identity.node.0,
-            to_node_id: to.0,
+            to_node_id: 0,
             start_counter: self.identity.start,
-            process_id: self.process,
-            lane: lane as u32,
+            process_id: self.identity.process,
+            lane: PROBE_LANE,
+            address: self.identity.address.clone(),
+            generation: self.generation,
+            history: self.identity.history.clone(),
         }
     }
 
@@ -93,68 +107,12 @@ impl Introduction<'_> {
         if hello.cluster_id != own.cluster {
             return Err(Mistrust::Misdirected(format!("this is cluster {}, not {}", own.cluster, hello.cluster_id)));
         }
-        if hello.to_node_id != own.node.0 {
+        if hello.to_node_id != own.node.0 && hello.lane != PROBE_LANE {
             return Err(Mistrust::Misdirected(format!("this is node {}, not {}", own.node, hello.to_node_id)));
         }
         if node == own.node {
-            return Err(Mistrust::Stale(node, hello.start_counter));
+            return Err(Mistrust::Misdirected(format!("this is node {node} itself")));
         }
         Ok(())
-    }
-}
-
-/// The processes of other nodes that were heard.
-#[derive(Default)]
-pub(crate) struct Processes(Mutex<BTreeMap<NodeId, Heard>>);
-
-#[derive(Default)]
-struct Heard {
-    start_min: u64,
-    process: Option<u64>,
-    removed: bool,
-    /// Cancelled when the process is superseded or its node removed.
-    trusted: CancellationToken,
-}
-
-impl Processes {
-    /// Hears a process whose hello was checked. The token is cancelled when it must not be spoken with any longer.
-    pub fn hear(&self, node: NodeId, start: u64, process: u64) -> Result<CancellationToken, Mistrust> {
-        let mut all = self.0.lock();
-        let heard = all.entry(node).or_default();
-        if heard.removed {
-            return Err(Mistrust::Removed(node));
-        }
-        let same_start = start == heard.start_min && heard.process.is_none_or(|known| known == process);
-        if start > heard.start_min {
-            heard.supersede(start);
-        } else if !same_start {
-            return Err(Mistrust::Stale(node, start));
-        }
-        heard.process = Some(process);
-        Ok(heard.trusted.clone())
-    }
-
-    /// No process of `node` with a lower start counter is spoken with from now on.
-    pub fn require_start(&self, node: NodeId, start_min: u64) {
-        let mut all = self.0.lock();
-        let heard = all.entry(node).or_default();
-        if start_min > heard.start_min {
-            heard.supersede(start_min);
-        }
-    }
-
-    /// The node is not spoken with ever again: ids are never given out twice.
-    pub fn remove(&self, node: NodeId) {
-        let mut all = self.0.lock();
-        let heard = all.entry(node).or_default();
-        heard.removed = true;
-        heard.trusted.cancel();
-    }
-}
-
-impl Heard {
-    fn supersede(&mut self, start: u64) {
-        self.trusted.cancel();
-        *self = Heard { start_min: start, removed: self.removed, ..Heard::default() };
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! *Invariant: nothing here knows what a message is for.* Protobuf stops here, the messages of joining apart.
 
+mod address_book;
 mod answer;
 mod authorities;
 mod authority;
@@ -21,6 +22,8 @@ mod metrics;
 mod network;
 mod peer;
 mod pending;
+mod probe;
+mod processes;
 mod queue;
 mod regions;
 mod secret;
@@ -39,6 +42,7 @@ pub use secret::{Fingerprint, JoinSecret};
 pub use security::Credentials;
 pub use stator_proto::{
     join::{JoinReply, JoinRequest, JoinedNode},
+    link::Incarnation,
     region::{Cluster, MeetReply, MeetRequest},
 };
 pub use strangers::STRANGERS_MAX;

@@ -9,6 +9,7 @@ use crate::{
     lane::{CONNECT_MAX, Lane},
     network::{Local, Message},
     pending::{End, Failure, NotEntered, Pending},
+    processes::Session,
     queue::{Batches, NotQueued, Queue, QueueBounds, Waiting, queue},
 };
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use stator_proto::link::{Batch, Frame, frame::Kind, link_client::LinkClient};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 /// Copying it costs less than the least buffer that it would keep.
 const SMALL_BODY_BYTES: usize = 4 << 10;
@@ -147,11 +148,11 @@ impl Run {
                 opened.unwrap_or_else(|| Err("no connection in time".to_owned())),
         };
         let (reason, stood) = match opened {
-            Ok((incoming, trusted)) => {
+            Ok((incoming, session)) => {
                 let since = clock.elapsed();
                 self.local.metrics.lane(self.lane).connects.inc();
                 tracing::debug!(node = %self.to, lane = self.lane.name(), "connected");
-                let reason = self.receive(incoming, trusted).await;
+                let reason = self.receive(incoming, session).await;
                 (reason, Some(clock.elapsed() - since))
             }
             Err(reason) => (reason, None),
@@ -162,14 +163,15 @@ impl Run {
     }
 
     /// Connects, lets both sides prove themselves, and begins to send.
-    async fn open(&self, batches: Batches) -> Result<(Streaming<Batch>, CancellationToken), String> {
+    async fn open(&self, batches: Batches) -> Result<(Streaming<Batch>, Session), String> {
         let demand = self.local.demand(self.to)?;
         let channel = dial(demand, &self.address).await.map_err(|error| chain(&error))?;
         let hello = self.local.introduction().hello(self.to, self.lane);
         let (open_gate, gate) = oneshot::channel::<Batches>();
-        let hello = Batch { hello: Some(hello), frames: Vec::new() };
+        let hello = Batch { hello: Some(hello), ..Batch::default() };
         let behind_gate = gate.map(|batches| stream::iter(batches.ok()).flatten()).flatten_stream();
-        let outgoing = stream::once(future::ready(hello)).chain(behind_gate);
+        let local = self.local.clone();
+        let outgoing = stream::once(future::ready(hello)).chain(behind_gate.map(move |batch| local.stamp(batch)));
 
         let mut client = LinkClient::new(channel).max_decoding_message_size(self.local.limits.message_bytes_max());
         let mut incoming = client.open(outgoing).await.map_err(|status| self.refused(status))?.into_inner();
@@ -178,23 +180,24 @@ impl Run {
         if theirs.node_id != self.to.0 {
             return Err(format!("node {} answers at {}", theirs.node_id, self.address));
         }
-        let trusted = self.local.trust(&theirs, &Caller::Known).map_err(|mistrust| mistrust.to_string())?;
+        let session = self.local.trust(&theirs, &Caller::Known).map_err(|mistrust| mistrust.to_string())?;
         open_gate.send(batches).map_err(|_| "the stream ended while it was opened".to_owned())?;
-        Ok((incoming, trusted))
+        Ok((incoming, session))
     }
 
     /// Hands answers to their callers until the link ends; returns the reason.
-    async fn receive(&self, mut incoming: Streaming<Batch>, trusted: CancellationToken) -> String {
+    async fn receive(&self, mut incoming: Streaming<Batch>, session: Session) -> String {
         let metrics = self.local.metrics.lane(self.lane);
         loop {
             let received = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return "the link was given up".to_owned(),
-                () = trusted.cancelled() => return "a newer process of the node was heard, or it was removed".to_owned(),
+                () = session.trusted.cancelled() => return "the node has restarted or was removed".to_owned(),
                 received = incoming.message() => received,
             };
             match received {
                 Ok(Some(mut batch)) => {
+                    session.heard(batch.generation, self.local.environment.clock.elapsed());
                     let bytes = own_bodies(&mut batch.frames);
                     metrics.received_bytes.inc_by(bytes as u64);
                     metrics.received_frames.inc_by(batch.frames.len() as u64);
@@ -208,9 +211,7 @@ impl Run {
 
     /// Why the other side said no, in words. Takes notice if it is this node that should not run.
     fn refused(&self, status: Status) -> String {
-        if matches!(status.code(), Code::AlreadyExists | Code::NotFound) {
-            self.local.outcast.send_replace(Some(status.message().to_owned()));
-        }
+        self.local.note_refusal(&status);
         chain(&status)
     }
 }

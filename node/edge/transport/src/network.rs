@@ -1,16 +1,17 @@
 //! The seam `Network` over gRPC.
 
 use crate::{
+    address_book::AddressBook,
     answer::Answerer,
     authority::{check_cluster_id, node_name},
     dial::Demand,
     error::TransportError,
-    hello::{Caller, Identity, Introduction, Mistrust, Processes},
+    hello::{Caller, Identity, Introduction, Mistrust},
     join::{self, Admission},
     lane::{HTTP_FRAME_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, Lane, Limits, SERVICES, WINDOW_BYTES},
     listen::accept,
     metrics::Metrics,
-    peer::Peer,
+    processes::{Processes, Session},
     regions::{self, Callers},
     security::{Credentials, Tls, mutual},
     services::Services,
@@ -21,25 +22,35 @@ use prometheus_client::registry::Registry;
 use rustls_pki_types::ServerName;
 use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, RegionHandler, Service, Task};
 use stator_item::NodeId;
-use stator_proto::link::{Hello, link_server::LinkServer};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use stator_proto::link::{Batch, Hello, Incarnation, link_server::LinkServer};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{
     net::TcpListener,
     sync::{oneshot, watch},
 };
 use tokio_util::sync::CancellationToken;
+use tonic::{Code, Status};
 
 /// A node's connection to all others.
 pub struct TonicNetwork {
     pub(crate) local: Arc<Local>,
-    peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     servers: Mutex<Vec<Task>>,
 }
 
 /// What all parts know of this node.
 pub(crate) struct Local {
     pub identity: Identity,
-    process: u64,
+    /// The latest durable generation of this process.
+    generation: AtomicU64,
+    pub addresses: AddressBook,
+    pub links_are_suspended: AtomicBool,
     pub environment: Environment,
     /// Of new connections.
     pub tls: RwLock<Tls>,
@@ -51,6 +62,8 @@ pub(crate) struct Local {
     handlers: RwLock<[Option<Arc<dyn Handler>>; SERVICES.len()]>,
     processes: Processes,
     pub outcast: watch::Sender<Option<String>>,
+    /// Whether the reason in `outcast` is an outdated data directory.
+    is_stale: AtomicBool,
     pub stop: CancellationToken,
 }
 
@@ -84,8 +97,11 @@ impl TonicNetwork {
         check_cluster_id(&identity.cluster)?;
         let callers = Arc::new(Callers::new(credentials.clone())?);
         let local = Local {
+            processes: Processes::new(identity.node),
             identity,
-            process: environment.random.next_u64(),
+            generation: AtomicU64::new(0),
+            addresses: AddressBook::default(),
+            links_are_suspended: AtomicBool::new(false),
             environment,
             tls: RwLock::new(mutual(&credentials, callers.clone())?),
             callers,
@@ -93,11 +109,11 @@ impl TonicNetwork {
             limits,
             metrics: Metrics::new(registry),
             handlers: RwLock::default(),
-            processes: Processes::default(),
+            is_stale: AtomicBool::new(false),
             outcast: watch::Sender::new(None),
             stop: CancellationToken::new(),
         };
-        Ok(TonicNetwork { local: Arc::new(local), peers: RwLock::default(), servers: Mutex::default() })
+        Ok(TonicNetwork { local: Arc::new(local), servers: Mutex::default() })
     }
 
     /// Shows and believes other certificates from now on. What is under way on connections of before is finished, unless their other side
@@ -106,7 +122,7 @@ impl TonicNetwork {
         let tls = mutual(&credentials, self.local.callers.clone())?;
         self.local.callers.renew(credentials)?;
         *self.local.tls.write() = tls;
-        for peer in self.peers.read().values() {
+        for peer in self.local.addresses.peers() {
             peer.renew();
         }
         Ok(())
@@ -152,9 +168,7 @@ impl TonicNetwork {
     /// The node was removed: it is not spoken with again, whatever certificate it shows.
     pub fn forget(&self, node: NodeId) {
         self.local.processes.remove(node);
-        if let Some(peer) = self.peers.write().remove(&node) {
-            peer.stop();
-        }
+        self.local.addresses.remove(node);
     }
 
     /// Processes of `node` with a lower start counter, whose data directory is an old copy, are refused from now on.
@@ -163,7 +177,37 @@ impl TonicNetwork {
         self.local.processes.require_start(node, start_min);
     }
 
-    /// Waits until another node says that this one must not run: its data directory was copied or set back, or it was
+    /// Sets the address that `node` has had since the start with this counter, unless that of a later start is known.
+    pub fn set_address(&self, node: NodeId, address: &str, start: u64) {
+        self.local.addresses.set(node, address, Some(start));
+    }
+
+    /// The latest incarnation that was heard of each other node. Store them for [`TonicNetwork::restore_incarnation`].
+    pub fn incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
+        self.local.processes.incarnations()
+    }
+
+    /// Accepts only this incarnation of `node` and its successors. Call it before any link is opened.
+    pub fn restore_incarnation(&self, node: NodeId, incarnation: Incarnation) {
+        self.local.processes.restore(node, incarnation);
+    }
+
+    /// Waits until a new process of another node has been accepted since the last call. For one caller at a time.
+    pub async fn new_incarnation(&self) {
+        self.local.processes.accepted.notified().await;
+    }
+
+    /// Announces a generation of this process, which must be durable: other nodes refuse a directory that lacks it.
+    pub fn set_generation(&self, generation: u64) {
+        self.local.generation.store(generation, Ordering::SeqCst);
+    }
+
+    /// Whether another node has refused this one because its data directory is a copy or was rolled back.
+    pub fn is_stale(&self) -> bool {
+        self.local.is_stale.load(Ordering::SeqCst)
+    }
+
+    /// Waits until another node says that this one must not run: its data directory is outdated, or it was
     /// removed from the cluster. Returns that node's words.
     pub async fn outcast(&self) -> String {
         let mut told = self.local.outcast.subscribe();
@@ -199,7 +243,7 @@ impl Network for TonicNetwork {
             let reason = format!("the message has {} bytes, more than {bytes_max}", message.body.len());
             return Box::pin(std::future::ready(Err(NetworkError::Refused(to, reason))));
         }
-        let peer = self.peers.read().get(&to).cloned();
+        let peer = local.addresses.peer(to);
         Box::pin(async move {
             let unreachable = |reason: String| NetworkError::Unreachable(to, reason);
             let peer = peer.ok_or_else(|| unreachable("its address is not known here".to_owned()))?;
@@ -213,19 +257,13 @@ impl Network for TonicNetwork {
     }
 
     fn introduce(&self, node: NodeId, address: &str) {
-        let mut peers = self.peers.write();
-        if peers.get(&node).is_some_and(|peer| peer.address == address) {
-            return;
-        }
-        if let Some(old) = peers.insert(node, Arc::new(Peer::new(node, address))) {
-            old.stop();
-        }
+        self.local.addresses.set(node, address, None);
     }
 }
 
 impl Local {
     pub fn introduction(&self) -> Introduction<'_> {
-        Introduction { identity: &self.identity, process: self.process }
+        Introduction { identity: &self.identity, generation: self.generation.load(Ordering::SeqCst) }
     }
 
     /// What a connection to `node` has to prove.
@@ -234,10 +272,36 @@ impl Local {
         Ok(Demand(self.tls.read().client.clone(), name))
     }
 
-    /// Whether to speak with who says `hello`; the token is cancelled when that is over.
-    pub fn trust(&self, hello: &Hello, caller: &Caller) -> Result<CancellationToken, Mistrust> {
+    /// Authenticates the sender of `hello` and opens a session with it.
+    pub fn trust(&self, hello: &Hello, caller: &Caller) -> Result<Session, Mistrust> {
         self.introduction().check(hello, caller)?;
-        self.processes.hear(NodeId(hello.node_id), hello.start_counter, hello.process_id)
+        self.processes.accept(hello, self.environment.clock.elapsed())
+    }
+
+    /// Whether [`Local::trust`] would succeed now. Records nothing.
+    pub fn would_trust(&self, hello: &Hello, caller: &Caller) -> Result<(), Mistrust> {
+        self.introduction().check(hello, caller)?;
+        self.processes.check(hello, self.environment.clock.elapsed())
+    }
+
+    /// Records the address in a trusted hello. Older releases send none.
+    pub fn learn_address(&self, hello: &Hello) {
+        if !hello.address.is_empty() {
+            self.addresses.set(NodeId(hello.node_id), &hello.address, Some(hello.start_counter));
+        }
+    }
+
+    /// Adds this process's generation to an outgoing batch.
+    pub fn stamp(&self, batch: Batch) -> Batch {
+        Batch { generation: self.generation.load(Ordering::SeqCst), ..batch }
+    }
+
+    /// Records another node's refusal if it means that this node must not run.
+    pub fn note_refusal(&self, status: &Status) {
+        if matches!(status.code(), Code::AlreadyExists | Code::NotFound) {
+            self.is_stale.store(status.code() == Code::AlreadyExists, Ordering::SeqCst);
+            self.outcast.send_replace(Some(status.message().to_owned()));
+        }
     }
 
     pub fn handler(&self, service: Service) -> Option<Arc<dyn Handler>> {

@@ -150,6 +150,6 @@ impl Stream for Batches {
         self.metrics.sent_batches.inc();
         self.metrics.sent_frames.inc_by(frames.len() as u64);
         self.metrics.sent_bytes.inc_by(body_bytes as u64);
-        Poll::Ready(Some(Batch { hello: None, frames }))
+        Poll::Ready(Some(Batch { frames, ..Batch::default() }))
     }
 }

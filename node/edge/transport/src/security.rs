@@ -35,6 +35,8 @@ impl fmt::Debug for Credentials {
 /// The same, ready for use as either side of a new connection.
 pub(crate) struct Tls {
     pub client: Arc<ClientConfig>,
+    /// For an address at which any node of the cluster may answer.
+    pub any_node: Arc<ClientConfig>,
     pub server: Arc<ServerConfig>,
 }
 
@@ -57,7 +59,8 @@ pub(crate) fn mutual(own: &Credentials, callers: Arc<dyn ClientCertVerifier>) ->
         .map_err(credentials)?;
     // No session is resumed: TLS would not ask again who calls, and a region may have been unlinked since.
     server.send_tls13_tickets = 0;
-    Ok(Tls { client: Arc::new(with_http2(client)), server: Arc::new(server_with_http2(server)) })
+    let any_node = client_of(certificates(&own.ca_pem)?.iter().map(|ca| Fingerprint::of(ca)).collect(), Some(own))?;
+    Ok(Tls { client: Arc::new(with_http2(client)), any_node, server: Arc::new(server_with_http2(server)) })
 }
 
 impl Credentials {

@@ -3,6 +3,7 @@
 mod calls;
 mod faults;
 mod joining;
+mod probing;
 mod proof;
 mod regions;
 mod renewal;
@@ -44,6 +45,8 @@ struct Spec {
     cluster: &'static str,
     node: u64,
     start: u64,
+    /// Whether its hellos have its address.
+    announces: bool,
     credentials: Credentials,
     limits: Limits,
 }
@@ -51,11 +54,27 @@ struct Spec {
 impl Spec {
     fn node(node: u64) -> Spec {
         let credentials = credentials(&AUTHORITY, node);
-        Spec { cluster: CLUSTER, node, start: 1, credentials, limits: Limits::default() }
+        Spec { cluster: CLUSTER, node, start: 1, announces: false, credentials, limits: Limits::default() }
+    }
+
+    fn identity(&self) -> Identity {
+        let (cluster, process) = (self.cluster.to_owned(), Environment::system().random.next_u64());
+        Identity {
+            cluster,
+            node: NodeId(self.node),
+            start: self.start,
+            process,
+            history: Vec::new(),
+            address: String::new(),
+        }
     }
 
     fn network(&self) -> Arc<TonicNetwork> {
-        let identity = Identity { cluster: self.cluster.to_owned(), node: NodeId(self.node), start: self.start };
+        self.network_at("")
+    }
+
+    fn network_at(&self, address: &str) -> Arc<TonicNetwork> {
+        let identity = Identity { address: address.to_owned(), ..self.identity() };
         let environment = Environment::system();
         let (credentials, limits) = (self.credentials.clone(), self.limits.clone());
         let network = TonicNetwork::with_limits(identity, environment, credentials, &mut Registry::default(), limits);
@@ -77,7 +96,7 @@ impl Spec {
         .await;
         let listener = listener.expect("it is bound");
         let address = listener.local_addr().expect("it is bound").to_string();
-        let network = self.network();
+        let network = if self.announces { self.network_at(&address) } else { self.network() };
         for service in [Service::Raft, Service::Forward, Service::Snapshot] {
             network.serve(service, Arc::new(Echo));
         }

@@ -75,7 +75,7 @@ fn greet(running: &Running, is_ephemeral: bool) {
     let place = if is_ephemeral { "no data is kept".to_owned() } else { running.data() };
     show::welcome(&running.url);
     running.accelerator_url.iter().for_each(|url| show::accelerator(url));
-    show::line(&format!("Ctrl-C stops it; {place}"));
-    show::line("\nPaste this into another terminal, and every AWS tool there uses it:\n");
-    show::line(&show::access(&running.endpoint_url, &running.region, "any", "any"));
+    logging::announce(&format!("Ctrl-C stops it; {place}"));
+    logging::announce("\nPaste this into another terminal, and every AWS tool there uses it:\n");
+    logging::announce(&show::access(&running.endpoint_url, &running.region, "any", "any"));
 }

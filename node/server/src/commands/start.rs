@@ -99,32 +99,32 @@ fn tls(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<TlsS
 fn greet(running: &Running) {
     show::welcome(&running.url);
     running.accelerator_url.iter().for_each(|url| show::accelerator(url));
-    show::line(&running.data());
+    logging::announce(&running.data());
     if let Some(peers) = &running.peer_address {
-        show::line(&format!("Other nodes join with --join {peers}"));
+        logging::announce(&format!("Other nodes join with --join {peers}"));
     }
     match &running.root_key {
         RootKey::Shown(pair) => {
-            show::line(
+            logging::announce(
                 "\nPaste this into another terminal, and every AWS tool there uses it. The secret is shown only now:\n",
             );
-            show::line(&show::access(&running.endpoint_url, &running.region, &pair.id, &pair.secret.0));
+            logging::announce(&show::access(&running.endpoint_url, &running.region, &pair.id, &pair.secret.0));
             if running.endpoint_url.starts_with("https:") {
-                show::line(
+                logging::announce(
                     "\nIf you signed the certificate yourself, also export AWS_CA_BUNDLE with the path of its file",
                 );
             }
         }
         RootKey::Written(path) => {
-            show::line(&format!(
+            logging::announce(&format!(
                 "The root access key is in {}, as lines for a shell: take it, and delete the file",
                 path.display()
             ));
         }
-        RootKey::Given => show::line("The root access key is the one that was given"),
+        RootKey::Given => logging::announce("The root access key is the one that was given"),
         RootKey::NotNeeded => {
             let create = show::command("keys create", running.directory.path());
-            show::line(&format!("Clients use the access keys of the cluster: {create} makes another one"));
+            logging::announce(&format!("Clients use the access keys of the cluster: {create} makes another one"));
         }
     }
 }

@@ -1,7 +1,8 @@
-//! What `stator keys`, `stator nodes` and `stator recover` take.
+//! What `stator keys`, `stator nodes`, `stator recover` and `stator clone` take.
 
 use super::Target;
 use clap::{Args, Subcommand};
+use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
 pub enum KeysCommand {
@@ -40,4 +41,14 @@ pub struct RecoverSettings {
     /// Do it: these nodes, all that do not answer, are lost for good. What only they had is lost with them
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     pub lost: Vec<u64>,
+}
+
+#[derive(Args, Debug)]
+pub struct CloneSettings {
+    /// The data directory of a stopped node, or a snapshot of one; it is only read
+    #[arg(long, value_name = "DIR")]
+    pub from: PathBuf,
+    /// The data directory for the first node of the new cluster; must be empty or missing
+    #[arg(long, value_name = "DIR")]
+    pub to: PathBuf,
 }

@@ -174,9 +174,9 @@ fn logs_as_json() {
     start.args(["--log-level", "info", "--data", text(directory.path())]);
     let log = directory.path().with_extension("log");
     start.stderr(std::fs::File::create(&log).expect("created"));
-    let stator = Stator::spawn(start);
+    let stator = Stator::spawn_logging(start, &log);
     stator.signal("-TERM");
-    assert_eq!(stator.ended().0, Some(0));
+    assert_eq!(stator.ended(), (Some(0), String::new()), "nothing is printed beside the log");
     let written = std::fs::read_to_string(&log).expect("readable");
     std::fs::remove_file(&log).expect("removed");
     assert!(written.lines().count() > 0);

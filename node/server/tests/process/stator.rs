@@ -70,6 +70,18 @@ impl Stator {
         Stator { child, stdout, endpoint }
     }
 
+    /// Waits until the log file, to which the command's standard error output goes, says that the node serves.
+    pub fn spawn_logging(mut command: Command, log: &Path) -> Stator {
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
+        let stdout = BufReader::new(child.stdout.take().expect("it is piped"));
+        let (stator, deadline) = (Stator { child, stdout, endpoint: String::new() }, Instant::now() + AMPLE);
+        while !std::fs::read_to_string(log).expect("readable").contains("serves DynamoDB's API") {
+            assert!(Instant::now() < deadline, "it does not start");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        stator
+    }
+
     pub fn id(&self) -> u32 {
         self.child.id()
     }

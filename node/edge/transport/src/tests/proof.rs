@@ -78,9 +78,9 @@ async fn a_stranger_reaches_no_link() {
     let config = client_of(vec![AUTHORITY.fingerprint()], None).expect("the settings are valid");
     let name = ServerName::try_from("node.stator").expect("it is a name");
     let channel = dial(Demand(config, name), &one.address).await.expect("a stranger may connect");
-    let identity = Identity { cluster: CLUSTER.to_owned(), node: NodeId(2), start: 1 };
-    let hello = Introduction { identity: &identity, process: 1 }.hello(NodeId(1), Lane::Forward);
-    let first = Batch { hello: Some(hello), frames: Vec::new() };
+    let identity = Spec::node(2).identity();
+    let hello = Introduction { identity: &identity, generation: 0 }.hello(NodeId(1), Lane::Forward);
+    let first = Batch { hello: Some(hello), ..Batch::default() };
     let refused = LinkClient::new(channel).open(futures::stream::iter([first])).await;
     assert_eq!(refused.err().map(|status| status.code()), Some(Code::PermissionDenied));
 }
@@ -93,15 +93,18 @@ async fn a_copied_or_set_back_data_directory_is_refused() {
         let stale = Spec { start, ..Spec::node(2) }.start().await;
         stale.introduce(&one);
         let reason = stale.unreachable(1).await;
-        assert!(reason.contains("copied or set back"), "{why}: {reason}");
+        assert!(reason.contains("outdated data directory"), "{why}: {reason}");
         assert_eq!(stale.network.outcast().await, reason);
     }
     assert!(two.call(1, "undisturbed").await.is_ok());
 
     let later = Spec { start: 6, ..Spec::node(2) }.start().await;
     later.introduce(&one);
+    assert!(two.call(1, "alive").await.is_ok());
+    assert_eq!(later.unreachable(1).await, "another process is running as node 2");
+    assert!(two.call(1, "undisturbed").await.is_ok() && !later.network.is_stale());
+    two.network.stop(AMPLE).await;
     later.reach(1).await;
-    assert!(cast_out(&two).await.contains("copied or set back"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,7 +113,7 @@ async fn a_stale_node_is_not_called_either() {
     one.reach(2).await;
     one.network.require_start(NodeId(2), 6);
     eventually("the link is cut", async || one.call_for(2, "old", SHORT).await.is_err()).await;
-    eventually("the refusal", async || one.unreachable(2).await.contains("copied or set back")).await;
+    eventually("the refusal", async || one.unreachable(2).await.contains("outdated data directory")).await;
     let later = Spec { start: 6, ..Spec::node(2) }.start().await;
     one.introduce(&later);
     one.reach(2).await;

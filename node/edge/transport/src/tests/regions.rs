@@ -103,9 +103,9 @@ async fn a_linked_region_may_neither_join_nor_be_a_node() {
     let request = JoinRequest { token: "open sesame".to_owned(), ..JoinRequest::default() };
     let joined = JoinClient::new(channel.clone()).join(request).await;
     assert_eq!(joined.err().map(|status| status.code()), Some(Code::PermissionDenied));
-    let identity = Identity { cluster: CLUSTER.to_owned(), node: NodeId(2), start: 1 };
-    let hello = Introduction { identity: &identity, process: 1 }.hello(NodeId(1), Lane::Forward);
-    let first = Batch { hello: Some(hello), frames: Vec::new() };
+    let identity = Spec::node(2).identity();
+    let hello = Introduction { identity: &identity, generation: 0 }.hello(NodeId(1), Lane::Forward);
+    let first = Batch { hello: Some(hello), ..Batch::default() };
     let opened = LinkClient::new(channel).open(futures::stream::iter([first])).await;
     assert_eq!(opened.err().map(|status| status.code()), Some(Code::PermissionDenied));
 }

@@ -1,0 +1,39 @@
+//! Tells the operator how a clone differs from its original.
+
+use crate::{identity::Membership, show};
+use stator_catalog::{Catalog, SystemTable, global_table::is_being_filled, loading::is_loading};
+use std::path::Path;
+
+pub fn print(original: &Catalog, clone: &Membership, data: &Path) {
+    show::line(&format!("created cluster {}, with node {} as its only node", clone.cluster_name(), clone.node));
+    let archive = &original.archive;
+    let jobs = original.exports.in_progress().count()
+        + original.imports.in_progress().count()
+        + original.bulk_operations.in_progress().count();
+    for (change, count) in [
+        ("region links removed", original.regions().linked().len()),
+        ("backups left with the original", archive.backups.values().filter(|backup| backup.is_kept()).count()),
+        ("backup schedules removed", archive.schedules.len()),
+        ("tables with point-in-time recovery turned off", archive.recovery_days.len()),
+        ("event source mappings disabled", original.mappings().iter().filter(|mapping| mapping.enabled).count()),
+        ("exports, imports and bulk operations aborted", jobs),
+    ] {
+        if count > 0 {
+            show::line(&format!("  - {change}: {count}"));
+        }
+    }
+    if original.system_table(SystemTable::FunctionEvents).is_some() {
+        show::line("  - queued asynchronous invocations discarded");
+    }
+    for table in original.tables() {
+        if is_loading(original, table.id) {
+            show::line(&format!("  - table {} deleted: it was being restored or imported", table.name));
+        } else if is_being_filled(original, table.id) {
+            show::line(&format!("  - table {} is INCOMPLETE: it was being copied from another region", table.name));
+        }
+    }
+    show::line(&format!(
+        "\nStart it with {}. The original's access keys are valid in it.",
+        show::command("start", data)
+    ));
+}
