@@ -16,7 +16,7 @@ use crate::{
     effects::{Effects, EntryNumber, Remembered},
     overlay::Overlay,
     parts::PartChange,
-    reply::{Refusal, Reply},
+    reply::{Refusal, RefusalKind, Reply},
     rows::{ReadError, ReadRow},
     state::PartitionState,
 };
@@ -125,22 +125,7 @@ impl Turn<'_> {
 
     /// Adds what keeps a repeat of this command from having another effect.
     fn remember(&self, effects: Option<Effects>, reply: &Result<Reply, Refusal>) -> Option<Effects> {
-        let decided = match reply {
-            Ok(_) => true,
-            Err(refusal) => {
-                matches!(
-                    refusal,
-                    Refusal::ConditionFailed { .. }
-                        | Refusal::Invalid(_)
-                        | Refusal::CollectionFull
-                        | Refusal::TransactionConflict
-                        | Refusal::Cancelled(_)
-                        | Refusal::TokenMismatch
-                        | Refusal::TransactionInProgress
-                        | Refusal::TooLargeForOne
-                )
-            }
-        };
+        let decided = reply.as_ref().err().is_none_or(|refusal| refusal.kind() == RefusalKind::Final);
         let repeated = self.call.attempt == Attempt::Repeated && decided;
         if !self.call.command.is_clients_write() || effects.is_none() && !repeated {
             // Commands of our own change nothing when they come again: cursors, marks and versions only rise.

@@ -54,7 +54,7 @@ pub use effects::{Effects, Entry, EntryNumber, RowWrite};
 pub use evaluate::{Attempt, Base, Call, Evaluated, Now, evaluate};
 pub use overlay::Overlay;
 pub use pack::Pack;
-pub use reply::{Refusal, Reply};
+pub use reply::{Refusal, RefusalKind, Reply};
 pub use rows::{Direction, FamilyKind, ReadError, ReadRow, ReadRows, RowChange, RowWrites};
 pub use state::{PartitionState, ReadState};
 pub use throttle::{Throttle, Throttled};

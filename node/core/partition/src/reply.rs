@@ -137,3 +137,45 @@ pub enum Refusal {
     #[error("the disk of node {0} is nearly full")]
     DiskFull(stator_item::NodeId),
 }
+
+/// What a [`Refusal`] of one attempt of a write says about its other attempts, which may still be in the network.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RefusalKind {
+    /// The write's outcome. A repeated attempt records it, so an earlier attempt that arrives late gets it too.
+    Final,
+    /// There is no room or capacity now. It is not recorded, so an earlier attempt that arrives late may be applied.
+    /// After an attempt whose outcome is unknown, a client must not get this refusal.
+    Backpressure,
+    /// About routing, time or a read. The router has a rule for each of those that a write can get.
+    Other,
+}
+
+impl Refusal {
+    /// Partitions and the router both decide by this, so no refusal says "not applied" without being recorded.
+    pub fn kind(&self) -> RefusalKind {
+        match self {
+            Refusal::ConditionFailed { .. }
+            | Refusal::Invalid(_)
+            | Refusal::CollectionFull
+            | Refusal::TransactionConflict
+            | Refusal::Cancelled(_)
+            | Refusal::TokenMismatch
+            | Refusal::TransactionInProgress
+            | Refusal::TooLargeForOne => RefusalKind::Final,
+            Refusal::Overloaded
+            | Refusal::Throttled(_)
+            | Refusal::ChangeLogFull
+            | Refusal::StreamFull
+            | Refusal::DiskFull(_) => RefusalKind::Backpressure,
+            Refusal::NoSuchTable
+            | Refusal::StaleEpoch { .. }
+            | Refusal::NotLeader { .. }
+            | Refusal::TooOld
+            | Refusal::DeadlinePassed
+            | Refusal::Unavailable(_)
+            | Refusal::TransactionTooLarge
+            | Refusal::NoSuchShard
+            | Refusal::Trimmed => RefusalKind::Other,
+        }
+    }
+}

@@ -19,7 +19,9 @@ use stator_consensus::Leadership;
 use stator_environment::BoxFuture;
 use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
 use stator_mutants::Mutant;
-use stator_partition::{Ask, Attempt, Command, CommandId, Refusal, Reply, ShowLatestBirth, transactions::Verdict};
+use stator_partition::{
+    Ask, Attempt, Command, CommandId, Refusal, RefusalKind, Reply, ShowLatestBirth, transactions::Verdict,
+};
 use stator_replica::Request;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -142,8 +144,9 @@ impl Router {
                     let own = self.host.replica(partition.id).and_then(|own| own.leadership().leader);
                     self.note_leader(partition.id, own.map(|(_, leader)| leader).filter(|leader| *leader != node));
                 }
-                // These refusals mean that nothing was done, which is wrong if an earlier attempt had its effect. So tries again.
-                Refusal::Overloaded | Refusal::Throttled(_) if attempts.latest == Attempt::Repeated => {}
+                // The caller would take this for "not applied", but an earlier attempt may have been applied, or may
+                // still be. So retry until the partition gives an outcome that it records.
+                _ if refusal.kind() == RefusalKind::Backpressure && attempts.latest == Attempt::Repeated => {}
                 Refusal::TooOld => {
                     // Boxed, as it is rare: else the future of every request would be larger by it.
                     Box::pin(self.learn_births(&partition, node, &attempts)).await;

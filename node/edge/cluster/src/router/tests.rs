@@ -61,7 +61,14 @@ fn a_client_hears_that_nothing_was_done_only_if_no_attempt_can_have_done_it() {
         let mut ids = std::collections::BTreeSet::new();
         for (fates, attempt) in beginnings() {
             let failed = Refusal::ConditionFailed { old_item: None };
-            for refusal in [Refusal::Overloaded, Refusal::Throttled(Box::new(throttled.clone())), failed.clone()] {
+            for refusal in [
+                Refusal::Overloaded,
+                Refusal::Throttled(Box::new(throttled.clone())),
+                Refusal::ChangeLogFull,
+                Refusal::StreamFull,
+                Refusal::DiskFull(NodeId(2)),
+                failed.clone(),
+            ] {
                 bench.wires.script([fates.clone(), vec![refused(refusal.clone()), done()]].concat());
                 let expected =
                     if attempt == Attempt::First || refusal == failed { Err(refusal) } else { Ok(Reply::Done) };
@@ -72,6 +79,19 @@ fn a_client_hears_that_nothing_was_done_only_if_no_attempt_can_have_done_it() {
                 assert!(sent.iter().all(|request| (request.id, request.birth) == (sent[0].id, birth)));
                 assert!(ids.insert(sent[0].id), "each command has its own id");
             }
+        }
+    });
+}
+
+#[test]
+fn a_write_that_timed_out_and_then_finds_the_log_full_ends_with_an_unknown_outcome() {
+    play(async |bench| {
+        let (node, table) = far(bench).await;
+        for full in [Refusal::ChangeLogFull, Refusal::StreamFull] {
+            bench.wires.script([vec![Fate::Lost], vec![refused(full); 1_000]].concat());
+            let deadline = node.deadline(3 * SECOND);
+            let outcome = node.door().submit(table, Token(0), write("a"), Consistency::Strong, deadline).await;
+            assert_eq!(outcome, Err(Refusal::DeadlinePassed));
         }
     });
 }
