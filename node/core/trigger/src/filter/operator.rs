@@ -5,7 +5,7 @@ use core::net::IpAddr;
 use serde_json::Value;
 use std::cmp::Ordering;
 
-/// One element of a pattern's list. All but `exists` look at values only, not at objects.
+/// One element of a pattern's list. Every operator looks at leaf values only, never at objects.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Operator {
     /// Strings, booleans and null as they are, numbers by value.
@@ -75,10 +75,8 @@ impl Operator {
     /// `None`: nothing stands there.
     pub fn holds(&self, value: Option<&Value>) -> bool {
         match (self, value) {
-            (Operator::Exists(wanted), None) => !wanted,
+            (Operator::Exists(wanted), value) => *wanted == value.is_some_and(has_leaf_value),
             (_, None) => false,
-            // What has something below it is no value.
-            (Operator::Exists(wanted), Some(value)) => *wanted && !value.is_object(),
             (_, Some(Value::Array(elements))) => elements.iter().any(|element| self.holds(Some(element))),
             (_, Some(Value::Object(_))) => false,
             (Operator::Equals(wanted), Some(value)) => equal(wanted, value),
@@ -91,6 +89,16 @@ impl Operator {
                 !unwanted.iter().any(|operator| operator.holds(Some(value)))
             }
         }
+    }
+}
+
+/// Whether a field counts as present for `exists`, which "only works on leaf nodes" (Amazon EventBridge User Guide,
+/// "Exists matching"). An array stands for its elements.
+fn has_leaf_value(value: &Value) -> bool {
+    match value {
+        Value::Object(_) => false,
+        Value::Array(elements) => elements.iter().any(has_leaf_value),
+        _ => true,
     }
 }
 

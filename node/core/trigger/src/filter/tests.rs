@@ -86,6 +86,24 @@ fn operators_hold_of_what_they_say() {
 }
 
 #[test]
+fn exists_false_matches_exactly_the_fields_without_a_leaf_value() {
+    for (record, is_present) in [
+        (json!({}), false),
+        (json!({"k": {"S": "x"}}), false),
+        (json!({"k": {}}), false),
+        (json!({"k": []}), false),
+        (json!({"k": [{"S": "x"}]}), false),
+        (json!({"k": "x"}), true),
+        (json!({"k": null}), true),
+        (json!({"k": ["a", "b"]}), true),
+    ] {
+        for wanted in [true, false] {
+            assert_eq!(matches(json!({"k": [{"exists": wanted}]}), &record), wanted == is_present, "{record}");
+        }
+    }
+}
+
+#[test]
 fn one_of_several_patterns_is_enough() {
     let none = Filter::default();
     assert!(none.is_open() && none.matches(&record()));
