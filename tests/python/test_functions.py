@@ -249,6 +249,18 @@ def test_a_function_reaches_a_node_with_tls_without_its_certificate(client_of_tl
     assert database.scan(TableName=name)["Count"] == 1
 
 
+def test_publish_version_after_a_new_description_creates_a_version(functions, make, name):
+    make(name, "def handle(event, context):\n    return 1\n")
+
+    def publish(**more):
+        version = functions.publish_version(FunctionName=name, **more)
+        return version["Version"], version["Description"]
+
+    assert publish(Description="first") == publish() == ("1", "first")
+    functions.update_function_configuration(FunctionName=name, Description="build 2")
+    assert publish() == publish() == ("2", "build 2")
+
+
 def test_versions_stay_and_aliases_move(functions, make, name):
     make(name, "def handle(event, context):\n    return 'one'\n")
     first = functions.publish_version(FunctionName=name)

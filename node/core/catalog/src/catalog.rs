@@ -72,6 +72,8 @@ pub struct Catalog {
     pub(crate) recent_outcomes: VecDeque<(ChangeId, Outcome)>,
     pub(crate) deleted_tables: BTreeMap<TableId, DeletedTable>,
     pub(crate) functions: Functions,
+    /// The description that `$LATEST` had when the last version was published, if that version got another one.
+    pub(crate) latest_descriptions: BTreeMap<crate::FunctionId, String>,
     pub(crate) mappings: Mappings,
     /// Clusters that this one is linked with.
     pub(crate) regions: BTreeMap<RegionId, LinkedRegion>,

@@ -121,6 +121,7 @@ sections! {
     19 Exports { exports: crate::export::Exports },
     20 Imports { imports: crate::import::Jobs<crate::import::TableParameters> },
     21 BulkOperations { bulk_operations: crate::import::Jobs<crate::import::bulk::BulkSettings> },
+    26 LatestDescriptions { latest_descriptions: BTreeMap<crate::FunctionId, String> },
 }
 
 first_version!(
@@ -146,4 +147,5 @@ first_version!(
     Exports => "catalog's exports",
     Imports => "catalog's imports",
     BulkOperations => "catalog's bulk operations",
+    LatestDescriptions => "catalog's descriptions of functions",
 );

@@ -4,6 +4,7 @@ mod access_keys;
 mod authority;
 mod capacity;
 mod date;
+mod function_descriptions;
 mod functions;
 mod global_indexes;
 pub(crate) mod global_tables;
@@ -83,7 +84,7 @@ impl Catalog {
             Change::Authority(change) => change.make(self).map_err(CatalogRefusal::from),
             Change::Scaling(change) => scaling::change(self, change, at),
             Change::CreateSystemTable { table, avoid } => self.create_system_table(table, &avoid, at),
-            Change::Function(change) => Ok(self.functions.change(*change, &mut self.last_ids.function, at)?),
+            Change::Function(change) => Ok(function_descriptions::change_function(self, *change, at)?),
             Change::IndexDeleted { table, index } => Ok(self.index_deleted(table, index)),
             Change::ForgetStreams { table, now_ms } => Ok(self.forget_streams(table, now_ms)),
             Change::Accelerator(change) => change.make(self, at),

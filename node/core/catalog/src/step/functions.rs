@@ -14,6 +14,8 @@ struct FunctionEdit<'a> {
     revision: u128,
     expected_revision: Option<u128>,
     now_ms: u64,
+    /// Whether the description of `$LATEST` has changed since the last version was published.
+    has_new_description: bool,
 }
 
 impl Functions {
@@ -21,6 +23,7 @@ impl Functions {
     pub(super) fn change(
         &mut self,
         change: FunctionChange,
+        has_new_description: bool,
         last_id: &mut u64,
         at: &Stamp,
     ) -> Result<Outcome, FunctionRefusal> {
@@ -44,7 +47,13 @@ impl Functions {
         let mut function = Function::clone(known);
         let before = function.clone();
         let code_bytes_max = kind.code_bytes_max();
-        let edit = FunctionEdit { function: &mut function, revision, expected_revision, now_ms: at.now_ms };
+        let edit = FunctionEdit {
+            function: &mut function,
+            revision,
+            expected_revision,
+            now_ms: at.now_ms,
+            has_new_description,
+        };
         edit.apply(kind)?;
         if function == before {
             return Ok(Outcome::Unchanged);
@@ -81,7 +90,13 @@ impl Functions {
             allows_recursion: false,
         };
         if publish {
-            let edit = FunctionEdit { function: &mut function, revision, expected_revision: None, now_ms: at.now_ms };
+            let edit = FunctionEdit {
+                function: &mut function,
+                revision,
+                expected_revision: None,
+                now_ms: at.now_ms,
+                has_new_description: false,
+            };
             edit.publish(None, None)?;
         }
         Ok(function)
@@ -251,7 +266,7 @@ impl FunctionEdit<'_> {
         Ok(())
     }
 
-    /// Publishes `$LATEST`, unless it equals the version that was published last.
+    /// Publishes `$LATEST`, unless it is unchanged since the last version was published.
     fn publish(self, sha256: Option<[u8; 32]>, description: Option<String>) -> Result<(), FunctionRefusal> {
         let latest = &self.function.latest;
         if sha256.is_some_and(|sha256| sha256 != latest.code.sha256) {
@@ -262,7 +277,7 @@ impl FunctionEdit<'_> {
             ));
         }
         let last = self.function.versions.get(&self.function.last_version);
-        if last.is_some_and(|last| last.has_same_content(latest)) {
+        if !self.has_new_description && last.is_some_and(|last| last.has_same_content(latest)) {
             return Ok(());
         }
         let mut version = FunctionVersion::clone(latest);

@@ -77,17 +77,59 @@ fn each_member_of_the_configuration_is_changed_alone_and_all_but_the_description
         |asked, then| (asked.dead_letter, then.dead_letter) = (Some(String::new()), None),
     ];
     let mut catalog = published();
+    catalog.format = 5;
     let mut expected = FunctionVersion::clone(&function(&catalog).latest);
     for edit in edits {
         let mut asked = FunctionUpdate::default();
         edit(&mut asked, &mut expected.configuration);
-        let makes_version = asked.description.is_none();
         (expected.revision, expected.modified_ms) = (expected.revision + 10, expected.modified_ms + 1);
         let update = change("f", expected.revision, Kind::UpdateConfiguration(Box::new(asked)));
         step_at(&mut catalog, update, expected.modified_ms).expect("changed");
-        assert_eq!(done(&mut catalog, publish(1)) != Outcome::Unchanged, makes_version, "{expected:?}");
+        assert_ne!(done(&mut catalog, publish(1)), Outcome::Unchanged, "{expected:?}");
+        assert_eq!(done(&mut catalog, publish(1)), Outcome::Unchanged, "{expected:?}");
         assert_eq!(*function(&catalog).latest, expected);
     }
+}
+
+fn set_description(description: &str) -> Change {
+    let update = FunctionUpdate { description: Some(description.into()), ..FunctionUpdate::default() };
+    change("f", 5, Kind::UpdateConfiguration(Box::new(update)))
+}
+
+#[test]
+fn publishing_compares_the_description_with_that_of_latest_at_the_last_publication() {
+    let mut catalog = published();
+    catalog.format = 5;
+    // The description of `$LATEST`, the one given to PublishVersion, and the last version afterwards.
+    for (latest, own, last_version) in [
+        ("", Some("ignored"), 2),
+        ("a", Some("release"), 3),
+        ("a", Some("release"), 3),
+        ("a", None, 3),
+        ("release", None, 4),
+        ("release", Some("other"), 4),
+        ("", Some("last"), 5),
+    ] {
+        done(&mut catalog, set_description(latest));
+        let description = own.map(str::to_owned);
+        done(&mut catalog, change("f", 6, Kind::PublishVersion { sha256: None, description, code_bytes_max: None }));
+        assert_eq!(function(&catalog).last_version, last_version, "{latest:?}, {own:?}");
+        catalog = Catalog::decode(&catalog.encode()).expect("it was just encoded");
+    }
+    done(&mut catalog, change("f", 7, Kind::Delete { version: None }));
+    assert!(catalog.latest_descriptions.is_empty());
+}
+
+#[test]
+fn publishing_in_format_4_ignores_the_description_as_old_nodes_do() {
+    let mut catalog = published();
+    catalog.format = 4;
+    done(&mut catalog, set_description("a"));
+    assert_eq!(done(&mut catalog, publish(6)), Outcome::Unchanged);
+    done(&mut catalog, update_code(3, 7));
+    let description = Some("own".to_owned());
+    done(&mut catalog, change("f", 8, Kind::PublishVersion { sha256: None, description, code_bytes_max: None }));
+    assert!(catalog.latest_descriptions.is_empty(), "old nodes cannot read that section");
 }
 
 #[test]
