@@ -1,7 +1,10 @@
 //! Replicas and leaders move: the catalog's leader thinks (in `stator_catalog::placement`) and has it carried out.
 
+mod progress;
+
 use crate::settings::Settings;
 use parking_lot::Mutex;
+use progress::PlanProgress;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_catalog::{
     Catalog, Change, Member, MembershipPlan, MembershipProposal, Outcome,
@@ -9,7 +12,7 @@ use stator_catalog::{
 };
 use stator_cluster::Node;
 use stator_environment::{InFlight, Register};
-use stator_item::{NodeId, PartitionId};
+use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -39,8 +42,8 @@ pub(crate) struct Placement {
 /// A plan that is on its way.
 struct Watched {
     members: Vec<Member>,
-    /// On this node's elapsed clock, as `reversible_at`.
-    since: Duration,
+    progress: PlanProgress,
+    /// On this node's elapsed clock.
     reversible_at: Duration,
     /// The plan's epoch at the last attempt to carry it out. If the plan still has it, that came to nothing.
     tried: Option<u64>,
@@ -78,8 +81,9 @@ impl Placement {
         let alive = self.node.alive();
         let leaders = self.node.leaders_on(&alive).await;
         let impaired = alive.iter().copied().filter(|node| !self.node.impairments.of(*node).is_empty()).collect();
-        let view =
-            ClusterView { alive, impaired, given_up: BTreeSet::new(), leaders, plan_ages: self.watch_plans(catalog) };
+        let stalled_for = self.watch_plans(catalog, &self.snapshot_progress(catalog, &leaders).await);
+        let stall_timeout = self.settings.move_stall_timeout;
+        let view = ClusterView { alive, impaired, given_up: BTreeSet::new(), leaders, stalled_for, stall_timeout };
         let revision = catalog.revision();
         // Thinking about thousands of partitions twice a second would be most of what an idle cluster does.
         if self.settled.lock().as_ref().is_some_and(|settled| (settled.0, &settled.1) == (revision, &view)) {
@@ -92,7 +96,7 @@ impl Placement {
                 self.carry_out(partition, plan.epoch, target(catalog, description).to_vec());
             }
         }
-        let is_settled = moves.is_empty() && view.plan_ages.is_empty();
+        let is_settled = moves.is_empty() && view.stalled_for.is_empty();
         *self.settled.lock() = is_settled.then(|| (revision, view.clone()));
         for step in moves {
             match step {
@@ -104,17 +108,31 @@ impl Placement {
         }
     }
 
-    /// How long each plan has been on its way.
-    fn watch_plans(&self, catalog: &Catalog) -> BTreeMap<PartitionId, Duration> {
+    /// Asks the leaders of the partitions that have a plan how many bytes of snapshot each replica has received.
+    async fn snapshot_progress(
+        &self,
+        catalog: &Catalog,
+        leaders: &BTreeMap<PartitionId, NodeId>,
+    ) -> BTreeMap<ReplicaId, u64> {
+        let senders = catalog.plans().filter_map(|(partition, _)| leaders.get(&partition).copied()).collect();
+        stator_cluster::snapshot_progress(&self.node, senders).await
+    }
+
+    /// How long each plan has gone without progress. `received`: see [`Placement::snapshot_progress`].
+    fn watch_plans(&self, catalog: &Catalog, received: &BTreeMap<ReplicaId, u64>) -> BTreeMap<PartitionId, Duration> {
         let now = self.node.environment().clock.elapsed();
         let mut watched = self.watched.lock();
         watched
             .retain(|partition, watched| catalog.plan(*partition).is_some_and(|plan| plan.members == watched.members));
         for (partition, plan) in catalog.plans() {
-            let new = || Watched { members: plan.members.clone(), since: now, reversible_at: now, tried: None };
-            watched.entry(partition).or_insert_with(new);
+            let progress = PlanProgress::new(now);
+            let new = || Watched { members: plan.members.clone(), progress, reversible_at: now, tried: None };
+            let progress = &mut watched.entry(partition).or_insert_with(new).progress;
+            for Member { replica, .. } in &plan.members {
+                progress.observe(*replica, received.get(replica).copied().unwrap_or_default(), now);
+            }
         }
-        watched.iter().map(|(partition, watched)| (*partition, now.saturating_sub(watched.since))).collect()
+        watched.iter().map(|(partition, watched)| (*partition, watched.progress.stalled_for(now))).collect()
     }
 
     async fn plan(self: &Arc<Placement>, plan: MembershipProposal) {

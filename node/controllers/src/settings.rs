@@ -1,5 +1,6 @@
 //! The numbers of this crate that tests and operators change.
 
+use stator_catalog::placement::ClusterView;
 use std::time::Duration;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -10,10 +11,17 @@ pub struct Settings {
     pub scaling_look_every: Duration,
     /// Changes of members, and of leaders, that are on their way at once.
     pub moves_max: usize,
+    /// How long a change of members may go without progress before it is reversed. Default one hour.
+    pub move_stall_timeout: Duration,
 }
 
 impl Default for Settings {
     fn default() -> Settings {
-        Settings { look_every: Duration::from_millis(500), scaling_look_every: Duration::from_secs(60), moves_max: 8 }
+        Settings {
+            look_every: Duration::from_millis(500),
+            scaling_look_every: Duration::from_secs(60),
+            moves_max: 8,
+            move_stall_timeout: ClusterView::default().stall_timeout,
+        }
     }
 }

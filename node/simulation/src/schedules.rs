@@ -164,6 +164,8 @@ schedules! {
     VOTER_WITHOUT_STATE = "voter-without-state", catching_up::voter_without_state;
     /// A node that has missed many writes is asked for eventually consistent reads as soon as it is back.
     RETURNING_READER = "returning-reader", catching_up::returning_reader;
+    /// A replica moves by a snapshot that takes much longer than a move may go without progress.
+    SLOW_MOVE = "slow-move", catching_up::slow_move;
     /// A leader is cut off until it needs a snapshot, in which an item is about to expire, and leads again.
     REBUILT_LEADER = "rebuilt-leader", catching_up::rebuilt_leader;
     /// A replica is moved away under slow reads; then its node starts again, and hears only one that does not know of it.

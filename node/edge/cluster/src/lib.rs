@@ -33,6 +33,7 @@ mod reporting;
 mod requests;
 mod router;
 mod settings;
+mod snapshot_progress;
 mod tables;
 #[cfg(test)]
 mod testing;
@@ -50,4 +51,5 @@ pub use node::{Node, NodeParts};
 pub use reporting::ReplicaDigest;
 pub use requests::Requests;
 pub use settings::Settings;
+pub use snapshot_progress::snapshot_progress;
 pub use tables::{CatalogTest, Tables, known_system_table, system_table};

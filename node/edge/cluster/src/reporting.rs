@@ -42,6 +42,7 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
             let catalog = client.copy.catalog();
             Answer::Catalog((catalog.revision() > newer_than).then(|| catalog.encode()))
         }
+        Message::SnapshotProgress => crate::snapshot_progress::answer(host),
         Message::Heartbeat => heartbeat::answer(host),
         Message::Survey => {
             recovery::survey(host).map_or_else(|error| Answer::Failed(error.to_string()), Answer::Survey)

@@ -242,6 +242,11 @@ impl Group {
         self.0.outgoing.is_sending(self.0.node.now())
     }
 
+    /// For each replica to which this one is sending a snapshot, or has just sent one: the bytes that it has received.
+    pub fn snapshot_progress(&self) -> std::collections::BTreeMap<ReplicaId, u64> {
+        self.0.outgoing.received_bytes()
+    }
+
     /// A client needs this group: a replica that does not know its leader searches for it at once.
     pub fn seek(&self) {
         leader_search::seek(&self.0);

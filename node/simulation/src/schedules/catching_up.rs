@@ -108,6 +108,34 @@ pub(super) fn returning_reader(seed: u64) -> Played {
     })
 }
 
+pub(super) fn slow_move(seed: u64) -> Played {
+    const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+    let mut settings = slow_snapshots();
+    settings.controllers.move_stall_timeout = STALL_TIMEOUT;
+    // A plan is reversed only between two attempts to carry it out.
+    settings.cluster.move_max = Duration::from_secs(3);
+    play(seed, settings, async |stage| {
+        let mut played = Played::default();
+        let leader = stage.settled(PK).await.leader;
+        for _ in 0..200 {
+            assert_eq!(stage.unserved(leader, PK, ELECTED_WITHIN).await, None);
+        }
+        assert_eq!(stage.cluster.add(1.0).await, Ok(NodeId(4)));
+        // The log is purged meanwhile, so the new replica needs a snapshot.
+        sleep(Duration::from_secs(7)).await;
+        let leader = stage.settled(PK).await.leader;
+        let (partition, begun) = (stage.partition_of(PK), stage.now());
+        let plan = stage.plan_move(PK, [leader.0, leader.0 % 3 + 1, 4]).await;
+        let catalog = |stage: &Stage| stage.cluster.node(leader).expect("it runs").catalog();
+        let is_moved =
+            |stage: &Stage| catalog(stage).partition(partition).is_some_and(|now| now.members == plan.members);
+        let has_moved = stage.comes(AMPLE, is_moved).await;
+        played.note((!has_moved).then(|| "a move was reversed although its snapshot made progress".to_owned()));
+        assert!(stage.now() > begun + 2 * STALL_TIMEOUT, "the snapshot is too fast to test the timeout");
+        played
+    })
+}
+
 pub(super) fn dropped_replica(seed: u64) -> Played {
     // The fourth node has no replica of the catalog.
     let (unaware, dropping) = (NodeId(1), NodeId(4));

@@ -11,11 +11,11 @@ use std::{
 
 /// How long a plan waits for a node that does not answer, as it may only be starting again.
 const PLAN_WITHOUT_NODE_MAX: Duration = Duration::from_secs(30);
-/// How long a plan may take if its nodes answer. Copying a large partition takes long.
-const PLAN_MAX: Duration = Duration::from_secs(60 * 60);
+/// The default of [`ClusterView::stall_timeout`].
+const STALL_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// What the catalog's leader observes of the cluster.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterView {
     /// Nodes that answer.
     pub alive: BTreeSet<NodeId>,
@@ -25,8 +25,24 @@ pub struct ClusterView {
     pub impaired: BTreeSet<NodeId>,
     /// The known leaders of partitions.
     pub leaders: BTreeMap<PartitionId, NodeId>,
-    /// For how long the leader has seen each plan.
-    pub plan_ages: BTreeMap<PartitionId, Duration>,
+    /// For each plan, the time since its snapshots last made progress, or else since the leader first saw the plan.
+    pub stalled_for: BTreeMap<PartitionId, Duration>,
+    /// How long a plan whose nodes answer may go without progress. A plan that makes progress has no time limit,
+    /// because a snapshot of a large partition can take many hours.
+    pub stall_timeout: Duration,
+}
+
+impl Default for ClusterView {
+    fn default() -> ClusterView {
+        ClusterView {
+            alive: BTreeSet::new(),
+            given_up: BTreeSet::new(),
+            impaired: BTreeSet::new(),
+            leaders: BTreeMap::new(),
+            stalled_for: BTreeMap::new(),
+            stall_timeout: STALL_TIMEOUT,
+        }
+    }
 }
 
 impl ClusterView {
@@ -76,8 +92,9 @@ pub fn moves(catalog: &Catalog, view: &ClusterView, moves_max: usize) -> Vec<Mov
     moves
 }
 
-/// Reverses a plan that takes too long, as other plans wait for it and the partition lacks a replica. A group that cannot go back may be
-/// able to go on, so a reversed plan is reversed again. But never towards members without a majority, which no group can come to.
+/// Reverses a plan that has stalled, as other plans wait for it and the partition lacks a replica. A group that cannot
+/// go back may be able to go on, so a reversed plan is reversed again. But never towards members without a majority,
+/// which no group can come to.
 fn reverse(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Option<Move> {
     let (plan, description) = (catalog.plan(partition)?, catalog.partition(partition)?);
     let can_go_on = has_majority(catalog, &plan.members, &view.alive);
@@ -86,13 +103,13 @@ fn reverse(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Opt
     }
     let is_new = |member: &&Member| !description.members.iter().any(|known| known.replica == member.replica);
     let lives = plan.members.iter().filter(is_new).all(|member| view.alive.contains(&member.node));
-    let age_max = match lives {
+    let timeout = match lives {
         false => PLAN_WITHOUT_NODE_MAX,
-        true if can_go_on => PLAN_MAX,
+        true if can_go_on => view.stall_timeout,
         // A member that was to stay has died. The plan would only keep operators from removing that one.
         true => Duration::ZERO,
     };
-    let is_late = view.plan_ages.get(&partition).is_some_and(|age| *age >= age_max);
+    let is_late = view.stalled_for.get(&partition).is_some_and(|stalled| *stalled >= timeout);
     (is_late && has_majority(catalog, &description.members, &view.alive)).then_some(Move::Reverse { partition })
 }
 

@@ -202,8 +202,8 @@ fn a_plan_that_waits_for_a_dead_node_is_given_up() {
     let partition = plan.partition;
     done(&mut catalog, Change::PlanMembers(plan));
     let given_up = |catalog: &Catalog, alive: &[u64], age_s: u64| {
-        let plan_ages = BTreeMap::from([(partition, Duration::from_secs(age_s))]);
-        let view = ClusterView { plan_ages, ..view(alive.iter().copied()) };
+        let stalled_for = BTreeMap::from([(partition, Duration::from_secs(age_s))]);
+        let view = ClusterView { stalled_for, ..view(alive.iter().copied()) };
         moves(catalog, &view, 1).contains(&Move::Reverse { partition })
     };
     assert!(!given_up(&catalog, &[1, 3], 29), "it may be starting anew");

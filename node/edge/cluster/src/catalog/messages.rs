@@ -46,6 +46,8 @@ pub(crate) enum Message {
     Survey,
     /// Makes a replica on the receiver the only member of its group, in a recovery.
     RestartAlone { replica: stator_item::ReplicaId },
+    /// Asks how far the snapshots have come that the receiver sends for partitions with a plan.
+    SnapshotProgress,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -91,6 +93,8 @@ pub(crate) enum Answer {
         impairments: BTreeSet<Impairment>,
     },
     Survey(Survey),
+    /// The bytes that each replica has received in its current transfer.
+    SnapshotProgress(BTreeMap<stator_item::ReplicaId, u64>),
 }
 
 /// The first format of a cluster whose nodes all read [`Answer::Accelerates`].

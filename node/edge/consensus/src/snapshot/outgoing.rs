@@ -19,6 +19,8 @@ pub(super) struct Progress {
     pub last: LogPosition,
     /// Whether it has all pieces.
     pub is_installed: bool,
+    /// Bytes of the pieces that it has acknowledged in this transfer.
+    pub bytes: u64,
 }
 
 impl Outgoing {
@@ -37,6 +39,10 @@ impl Outgoing {
         receivers.values().map(|(progress, _)| progress.last.index).min()
     }
 
+    pub(crate) fn received_bytes(&self) -> BTreeMap<ReplicaId, u64> {
+        self.0.lock().iter().map(|(receiver, (progress, _))| (*receiver, progress.bytes)).collect()
+    }
+
     pub(crate) fn is_sending(&self, now: Duration) -> bool {
         self.0.lock().values().any(|(progress, until)| !progress.is_installed && now < *until)
     }
@@ -49,7 +55,8 @@ mod tests {
     #[test]
     fn the_slowest_receiver_counts_until_it_is_forgotten() {
         let (outgoing, second) = (Outgoing::default(), Duration::from_secs(1));
-        let progress = |index, is_installed| Progress { term: 1, last: LogPosition { term: 1, index }, is_installed };
+        let progress =
+            |index, is_installed| Progress { term: 1, last: LogPosition { term: 1, index }, is_installed, bytes: 0 };
         let seen = |now| (outgoing.is_sending(now), outgoing.needs_after(now));
         outgoing.note(ReplicaId(1), progress(10, false), Duration::ZERO);
         outgoing.note(ReplicaId(1), progress(20, false), second);

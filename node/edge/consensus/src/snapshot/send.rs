@@ -50,7 +50,7 @@ pub(crate) async fn send(link: &Link, vote: VoteRecord, snapshot: SnapshotOf<Typ
     let node = link.node().map_err(unreachable)?;
     let replica = node.replica(link.from).ok_or_else(|| unreachable("the replica is closed"))?;
     let offered = snapshot.meta.last_log_id.as_ref().map(position).ok_or_else(nothing_yet)?;
-    let sender = Sender { link, replica, vote, transfer: node.environment.random.next_u64() };
+    let mut sender = Sender { link, replica, vote, transfer: node.environment.random.next_u64(), bytes: 0 };
     let offer = encode(&sender.request(SnapshotBody::Offer { position: offered }));
     let answer = node.call(link.to_node, Service::Snapshot, offer, PIECE_DEADLINE).await;
     match decode(&answer.map_err(unreachable)?).map_err(unreachable)? {
@@ -70,10 +70,12 @@ struct Sender<'a> {
     replica: Arc<Replica>,
     vote: VoteRecord,
     transfer: u64,
+    /// Bytes of the pieces that the receiver has acknowledged.
+    bytes: u64,
 }
 
 impl Sender<'_> {
-    async fn send_state(&self, source: Arc<dyn SnapshotSource>) -> Sent<VoteRecord> {
+    async fn send_state(&mut self, source: Arc<dyn SnapshotSource>) -> Sent<VoteRecord> {
         let (node, applied) = (&self.replica.node, source.applied());
         let mut last = applied.position.ok_or_else(nothing_yet)?;
         let mut place = Place::First(SnapshotHead { position: last, membership: applied.membership });
@@ -100,6 +102,7 @@ impl Sender<'_> {
             let request = self.request(SnapshotBody::Piece { transfer: self.transfer, number, place });
             let answer = self.call(encode_piece(&request, is_end, &piece)).await.map_err(unreachable)?;
             took = reading + (node.now() - begun);
+            self.bytes += piece.len() as u64;
             match (decode(&answer).map_err(unreachable)?, is_end) {
                 (SnapshotResponse::HigherVote(higher), _) => return Ok(higher),
                 (SnapshotResponse::Has, true) => break,
@@ -176,7 +179,7 @@ impl Sender<'_> {
     }
 
     fn note(&self, last: LogPosition, is_installed: bool) {
-        let progress = Progress { term: self.vote.term, last, is_installed };
+        let progress = Progress { term: self.vote.term, last, is_installed, bytes: self.bytes };
         self.replica.outgoing.note(self.link.to, progress, self.replica.node.now());
     }
 

@@ -214,7 +214,7 @@ fn a_plan_is_reversed_by_what_its_new_and_its_staying_members_can_do() {
         plan(&mut catalog, kept, add);
         let reverse = Move::Reverse { partition: GROUP };
         assert!(!moves(&catalog, &view, 2).contains(&reverse), "its age is not known");
-        view.plan_ages.insert(GROUP, Duration::from_secs(age_s));
+        view.stalled_for.insert(GROUP, Duration::from_secs(age_s));
         let moves = moves(&catalog, &view, 2);
         assert_eq!(moves.contains(&reverse), is_reversed, "{nodes}, {of_group}");
         assert_eq!(moves.len(), 1 + usize::from(is_reversed), "a reversal leaves room for the catalog's own group");

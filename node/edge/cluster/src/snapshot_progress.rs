@@ -1,0 +1,36 @@
+//! Reports the progress of snapshots to the catalog's leader, which reverses a change of members only if it stalls.
+
+use crate::{
+    catalog::{Answer, Message},
+    host::Host,
+    node::Node,
+    questions::ask_all,
+};
+use stator_item::{NodeId, ReplicaId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The first cluster format with [`Message::SnapshotProgress`].
+const SNAPSHOT_PROGRESS_FORMAT: u32 = 5;
+
+/// For each replica that gets a snapshot from one of `senders` as part of a plan: the bytes that it has received in the
+/// current transfer. Senders that do not answer are left out. Empty while the cluster's format is below 5.
+pub async fn snapshot_progress(node: &Node, senders: BTreeSet<NodeId>) -> BTreeMap<ReplicaId, u64> {
+    let mut received = BTreeMap::new();
+    if node.catalog().format() < SNAPSHOT_PROGRESS_FORMAT {
+        return received;
+    }
+    for answer in ask_all(node, senders, &Message::SnapshotProgress).await.into_values() {
+        if let Answer::SnapshotProgress(of_sender) = answer {
+            received.extend(of_sender);
+        }
+    }
+    received
+}
+
+pub(crate) fn answer(host: &Host) -> Answer {
+    let catalog = host.client.copy.catalog();
+    let groups = catalog.plans().filter_map(|(partition, _)| host.group(partition));
+    // A former leader still has the figures of its last transfer.
+    let led = groups.filter(|group| group.leadership().borrow().leads);
+    Answer::SnapshotProgress(led.flat_map(|group| group.snapshot_progress()).collect())
+}
