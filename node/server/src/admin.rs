@@ -166,7 +166,7 @@ impl admin_server::Admin for Administration {
         &self,
         _request: Request<ListJoinSecretsRequest>,
     ) -> Result<Response<ListJoinSecretsReply>, Status> {
-        Ok(Response::new(ListJoinSecretsReply { secrets: self.join_secrets() }))
+        Ok(Response::new(ListJoinSecretsReply { secrets: join_secrets::list(self) }))
     }
 
     async fn revoke_join_secret(
@@ -216,6 +216,13 @@ impl admin_server::Admin for Administration {
         request: Request<AccelerateTableRequest>,
     ) -> Result<Response<AccelerateTableReply>, Status> {
         tables::accelerate(self, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn clear_attribute_lists(
+        &self,
+        _request: Request<stator_proto::admin::ClearAttributeListsRequest>,
+    ) -> Result<Response<stator_proto::admin::ClearAttributeListsReply>, Status> {
+        tables::clear_attribute_lists(self).await.map(Response::new)
     }
 
     async fn list_regions(&self, _request: Request<ListRegionsRequest>) -> Result<Response<ListRegionsReply>, Status> {

@@ -7,7 +7,10 @@ pub use dax::{
     DaxResources, DaxSubnetGroup, DaxUpdate,
 };
 
-use crate::{Catalog, CatalogRefusal, JoinTokenHash, NodeDescription, NodeInfo, Outcome, Stamp};
+use crate::{
+    Catalog, CatalogRefusal, JoinTokenHash, NodeDescription, NodeInfo, Outcome, Stamp, SystemTable, TableDescription,
+    TableStatus, step::begin_deletion,
+};
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, TableId};
 
@@ -47,6 +50,9 @@ pub enum AcceleratorChange {
     },
     /// What DAX's API asks for.
     Dax(Box<DaxChange>),
+    /// Deletes the system table of attribute lists if it has this id, so a retry cannot delete its successor. The next
+    /// list that a client defines creates a new table.
+    ClearAttributeLists(TableId),
 }
 
 /// What a catalog says of the accelerator.
@@ -93,7 +99,16 @@ impl AcceleratorChange {
                 Ok(added)
             }
             AcceleratorChange::Dax(change) => change.make(catalog, at),
+            AcceleratorChange::ClearAttributeLists(id) => Ok(clear_attribute_lists(catalog, id)),
         }
+    }
+}
+
+fn clear_attribute_lists(catalog: &mut Catalog, id: TableId) -> Outcome {
+    let table = catalog.system_table(SystemTable::AttributeLists);
+    match table.filter(|table| table.id == id && table.status != TableStatus::Deleting).cloned() {
+        Some(table) => begin_deletion(catalog, TableDescription::clone(&table)),
+        None => Outcome::Unchanged,
     }
 }
 

@@ -216,6 +216,7 @@ impl Change {
     /// The first format of a cluster whose nodes can all read the change in their log.
     pub fn format(&self) -> u32 {
         match self {
+            Change::Accelerator(AcceleratorChange::ClearAttributeLists(_)) => 5,
             Change::Accelerator(_) => 2,
             Change::Archive(_)
             | Change::Export(_)
@@ -291,6 +292,7 @@ impl Change {
             | Change::Authority(_)
             | Change::ResetIdentity(_)
             | Change::Accelerator(AcceleratorChange::Accelerate { .. } | AcceleratorChange::AddNode { .. })
+            | Change::Accelerator(AcceleratorChange::ClearAttributeLists(_))
             | Change::Once { .. } => self,
         }
     }

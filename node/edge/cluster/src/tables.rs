@@ -38,6 +38,12 @@ pub async fn system_table(tables: &dyn Tables, table: SystemTable, deadline: Dea
     if let Some(id) = known_system_table(tables, table) {
         return Ok(id);
     }
+    // A table that is being cleared keeps its name until it is gone.
+    let is_not_deleting =
+        move |catalog: &Catalog| catalog.system_table(table).is_none_or(|table| table.status != TableStatus::Deleting);
+    if !is_not_deleting(&tables.catalog()) && !tables.becomes(&is_not_deleting, deadline).await {
+        return Err(ChangeError::DeadlinePassed);
+    }
     tables.change(Change::CreateSystemTable { table, avoid: Vec::new() }, deadline).await?;
     let is_active = move |catalog: &Catalog| active(catalog, table).is_some();
     tables.becomes(&is_active, deadline).await;

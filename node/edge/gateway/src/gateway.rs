@@ -128,7 +128,7 @@ impl Gateway {
             coordinator: Coordinator::new(door.clone(), tables.clone(), environment.clone()),
             dax_door: parts.dax_door,
             accelerators: parts.accelerators,
-            attribute_lists: AttributeLists::new(door.clone(), tables.clone(), settings.attribute_lists_max),
+            attribute_lists: AttributeLists::new(door.clone(), tables.clone(), &settings),
             environment,
             door,
             tables,

@@ -36,6 +36,8 @@ pub struct Settings {
     /// Most attribute lists that clients of the accelerator may have in the cluster. Ordinary applications have some hundred; who has ids as
     /// names of attributes has one for each item. Default 100,000.
     pub attribute_lists_max: u64,
+    /// Most bytes that all attribute lists may take in the cluster. Default 64 MiB.
+    pub attribute_lists_bytes_max: u64,
     /// Most bytes of request bodies in memory at once, all requests together; further ones are throttled. Default 256 MiB.
     pub bodies_bytes_max: usize,
     /// Longest wait for the head of a request, the idle time before it included. Default 75 s.
@@ -72,6 +74,7 @@ impl Default for Settings {
             requests_max: 4_096,
             waiters_max: 1_024,
             attribute_lists_max: 100_000,
+            attribute_lists_bytes_max: 64 << 20,
             bodies_bytes_max: 256 << 20,
             head_wait_max: Duration::from_secs(75),
             stranger_wait_max: Duration::from_secs(10),

@@ -18,23 +18,6 @@ impl Administration {
         Ok(JoinSecretReply { secret: reveal(&self.node.catalog(), token)? })
     }
 
-    /// Those with which a further node can join.
-    pub(super) fn join_secrets(&self) -> Vec<JoinSecretInfo> {
-        let (catalog, now_ms) = (self.node.catalog(), self.environment.clock.wall_ms());
-        let good = catalog.join_tokens().filter(|(_, token)| token.admits(None, now_ms));
-        let mut secrets: Vec<JoinSecretInfo> = good
-            .map(|(hash, token)| JoinSecretInfo {
-                id: id(hash),
-                age_ms: now_ms.saturating_sub(token.created_ms),
-                left_ms: token.expires_ms - now_ms,
-                nodes: token.nodes.len() as u64,
-                nodes_max: token.nodes_max,
-            })
-            .collect();
-        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.age_ms));
-        secrets
-    }
-
     /// `wanted`: the id of a secret, or the secret itself.
     pub(super) async fn revoke(&self, wanted: &str) -> Result<(), Status> {
         let token = named(&self.node.catalog(), wanted);
@@ -45,6 +28,23 @@ impl Administration {
         };
         self.change(Change::RemoveJoinToken { token: token.ok_or_else(unknown)? }).await
     }
+}
+
+/// The secrets with which a further node can join.
+pub(super) fn list(administration: &Administration) -> Vec<JoinSecretInfo> {
+    let (catalog, now_ms) = (administration.node.catalog(), administration.environment.clock.wall_ms());
+    let good = catalog.join_tokens().filter(|(_, token)| token.admits(None, now_ms));
+    let mut secrets: Vec<JoinSecretInfo> = good
+        .map(|(hash, token)| JoinSecretInfo {
+            id: id(hash),
+            age_ms: now_ms.saturating_sub(token.created_ms),
+            left_ms: token.expires_ms - now_ms,
+            nodes: token.nodes.len() as u64,
+            nodes_max: token.nodes_max,
+        })
+        .collect();
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.age_ms));
+    secrets
 }
 
 /// The secret to hand over: nodes show certificates of the authority whose fingerprint it bears.

@@ -1,8 +1,10 @@
 //! What the accelerator does for which table.
 
-use super::Administration;
-use stator_catalog::{Accelerated, Acceleration, AcceleratorChange, Catalog, Change, Promise};
-use stator_proto::admin::{self, AccelerateTableReply, AccelerateTableRequest, AcceleratedTable};
+use super::{Administration, CHANGE_MAX};
+use stator_catalog::{Accelerated, Acceleration, AcceleratorChange, Catalog, Change, Promise, SystemTable};
+use stator_proto::admin::{
+    self, AccelerateTableReply, AccelerateTableRequest, AcceleratedTable, ClearAttributeListsReply,
+};
 use tonic::Status;
 
 pub(super) fn list(catalog: &Catalog) -> Vec<AcceleratedTable> {
@@ -31,6 +33,20 @@ pub(super) async fn accelerate(
     let change = AcceleratorChange::Accelerate { table: request.table.clone(), acceleration };
     administration.change(Change::Accelerator(change)).await?;
     Ok(AccelerateTableReply { table: one(&administration.node.catalog(), &request.table) })
+}
+
+pub(super) async fn clear_attribute_lists(administration: &Administration) -> Result<ClearAttributeListsReply, Status> {
+    let node = &administration.node;
+    let catalog = node.fresh_catalog(node.deadline(CHANGE_MAX)).await;
+    let catalog = catalog.ok_or_else(|| Status::unavailable("the catalog has no leader: see `stator status`"))?;
+    let Some(id) = catalog.system_table(SystemTable::AttributeLists).map(|table| table.id) else {
+        return Ok(ClearAttributeListsReply { had_lists: false });
+    };
+    administration.change(Change::Accelerator(AcceleratorChange::ClearAttributeLists(id))).await?;
+    if !node.catalog_becomes(|catalog: &Catalog| catalog.table_by_id(id).is_none(), node.deadline(CHANGE_MAX)).await {
+        return Err(Status::unavailable("the lists are still being deleted: run the command again to wait for that"));
+    }
+    Ok(ClearAttributeListsReply { had_lists: true })
 }
 
 fn shown(promise: Promise) -> admin::Promise {

@@ -7,7 +7,9 @@ use crate::{
     show,
 };
 use serde_json::json;
-use stator_proto::admin::{AccelerateTableRequest, AcceleratedTable, ListTablesRequest, Promise};
+use stator_proto::admin::{
+    AccelerateTableRequest, AcceleratedTable, ClearAttributeListsRequest, ListTablesRequest, Promise,
+};
 
 pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerError> {
     let mut admin = connect(&target).await?;
@@ -22,6 +24,13 @@ pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerErr
             let request = AccelerateTableRequest { table, promise, for_http };
             let reply = admin.accelerate_table(request).await.map_err(told)?.into_inner();
             list(reply.table.as_slice(), false);
+        }
+        TablesCommand::ClearAttributeLists => {
+            let reply = admin.clear_attribute_lists(ClearAttributeListsRequest {}).await.map_err(told)?.into_inner();
+            show::line(match reply.had_lists {
+                true => "The attribute lists are deleted. Restart all DAX clients now: they still use the old ones.",
+                false => "There are no attribute lists.",
+            });
         }
     }
     Ok(())

@@ -22,6 +22,9 @@ pub enum TablesCommand {
         #[arg(long)]
         only_dax: bool,
     },
+    /// Deletes the sets of attribute names that DAX clients have defined, to free their quota. Items are not changed.
+    /// Restart all DAX clients afterwards
+    ClearAttributeLists,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]

@@ -1,8 +1,11 @@
 //! The names that clients know by the number of a list. Clients keep these numbers for ever, and use them with every node: so the names are
-//! stored in a system table before anybody is told their number.
+//! stored in a system table before anybody is told their number. Only an operator deletes them, all at once.
 
-use crate::fan_out;
+mod quota;
+
+use crate::Settings;
 use parking_lot::Mutex;
+use quota::Quota;
 use stator_api::{
     ApiError,
     operation::dax::{AttributeNames, ListIds},
@@ -16,6 +19,7 @@ use stator_partition::{
     Refusal,
     items::{Get, Put, WriteOptions},
 };
+use stator_policy::Caller;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Most bytes of names that a node remembers. When that is full, it begins anew.
@@ -29,13 +33,15 @@ const NAMES: &str = "n";
 pub(crate) struct AttributeLists {
     door: Arc<dyn Door>,
     tables: Arc<dyn Tables>,
-    lists_max: u64,
+    quota: Quota,
     remembered: Mutex<Remembered>,
 }
 
 /// Lists by their ids.
 #[derive(Default)]
 struct Remembered {
+    /// The system table that has these lists.
+    table: Option<TableId>,
     lists: BTreeMap<u64, AttributeNames>,
     bytes: usize,
 }
@@ -58,15 +64,25 @@ impl ListIds for AttributeLists {
 }
 
 impl AttributeLists {
-    pub fn new(door: Arc<dyn Door>, tables: Arc<dyn Tables>, lists_max: u64) -> AttributeLists {
-        AttributeLists { door, tables, lists_max, remembered: Mutex::default() }
+    pub fn new(door: Arc<dyn Door>, tables: Arc<dyn Tables>, settings: &Settings) -> AttributeLists {
+        let quota = Quota::new(door.clone(), settings);
+        AttributeLists { door, tables, quota, remembered: Mutex::default() }
     }
 
-    fn remember(&self, id: u64, names: AttributeNames) {
+    /// Called before each request, so that after the lists were cleared no client gets an id that is not stored.
+    pub fn forget_if_cleared(&self) {
+        let table = known_system_table(&*self.tables, SystemTable::AttributeLists);
+        let mut remembered = self.remembered.lock();
+        if remembered.table != table {
+            *remembered = Remembered { table, ..Remembered::default() };
+        }
+    }
+
+    fn remember(&self, table: TableId, id: u64, names: AttributeNames) {
         let bytes: usize = names.iter().map(|name| name.len() + NAME_BYTES).sum();
         let mut remembered = self.remembered.lock();
-        if remembered.bytes + bytes > REMEMBERED_BYTES_MAX {
-            *remembered = Remembered::default();
+        if remembered.table != Some(table) || remembered.bytes + bytes > REMEMBERED_BYTES_MAX {
+            *remembered = Remembered { table: Some(table), ..Remembered::default() };
         }
         if remembered.lists.insert(id, names).is_none() {
             remembered.bytes += bytes;
@@ -86,7 +102,11 @@ impl AttributeLists {
             Some(table) => self.stored_names(table, id, deadline).await?,
             None => None,
         };
-        names.ok_or_else(|| ApiError::Validation(format!("There is no attribute list {id}")))
+        names.ok_or_else(|| {
+            ApiError::Validation(format!(
+                "There is no attribute list {id}. If the lists were cleared, restart this client"
+            ))
+        })
     }
 
     async fn stored_names(
@@ -96,16 +116,23 @@ impl AttributeLists {
         deadline: Deadline,
     ) -> Result<Option<AttributeNames>, ApiError> {
         let (key, place) = (key(id), (table, key(id).token()));
-        let got = self.door.ask(place, Get { key, projection: None }, Consistency::Strong, deadline).await?;
+        let got =
+            self.door.ask(place, Get { key, projection: None }, Consistency::Strong, deadline).await.map_err(failed)?;
         let names = got.item.map(|item| names_of(&item)).transpose()?;
         if let Some(names) = &names {
-            self.remember(id, names.clone());
+            self.remember(table, id, names.clone());
         }
         Ok(names)
     }
 
-    /// The id of a list, under which its names are stored from now on.
-    pub async fn define(&self, names: Vec<String>, deadline: Deadline) -> Result<u64, ApiError> {
+    /// The id of a list, under which its names are stored from now on. A new list counts towards the quota of
+    /// `caller`, which is `None` if signatures are not verified.
+    pub async fn define(
+        &self,
+        names: Vec<String>,
+        caller: Option<&Caller>,
+        deadline: Deadline,
+    ) -> Result<u64, ApiError> {
         let given: Vec<&str> = names.iter().map(String::as_str).collect();
         if let Some(id) = self.id(&given) {
             return Ok(id);
@@ -120,7 +147,7 @@ impl AttributeLists {
         loop {
             let id = attribute_list_id(&names, salt);
             let stored = match self.stored_names(table, id, deadline).await? {
-                None if self.store_names(table, id, &names, deadline).await? => return Ok(id),
+                None if self.store_names((table, id), &names, caller, deadline).await? => return Ok(id),
                 // Another node was faster.
                 None => self.stored_names(table, id, deadline).await?,
                 stored => stored,
@@ -135,20 +162,13 @@ impl AttributeLists {
     /// `false`: there is a list with that number.
     async fn store_names(
         &self,
-        table: TableId,
-        id: u64,
+        (table, id): (TableId, u64),
         names: &AttributeNames,
+        caller: Option<&Caller>,
         deadline: Deadline,
     ) -> Result<bool, ApiError> {
-        let lists_max = self.lists_max;
-        let counts = fan_out::counts_of(&*self.door, table, deadline).await;
-        if counts.iter().map(|count| count.items).sum::<u64>() >= lists_max {
-            return Err(ApiError::Validation(format!(
-                "The cluster has {lists_max} different sets of attribute names, and clients of the accelerator can use no more. \
-                 Items whose attributes have ids or dates as their names make a set each: keep these in a map, or use DynamoDB's \
-                 own API"
-            )));
-        }
+        let bytes = quota::stored_bytes(names);
+        self.quota.reserve(table, caller, bytes, deadline).await?;
         let list = names.iter().cloned().map(Value::String).collect();
         let hash = (SystemTable::HASH.to_owned(), Value::String(id.to_string()));
         let item = Item::from([hash, (NAMES.to_owned(), Value::List(list))]);
@@ -157,13 +177,22 @@ impl AttributeLists {
         let put = Put { key: key(id), item: row::item_encoding(&item).into(), options };
         match self.door.ask((table, key(id).token()), put, Consistency::Strong, deadline).await {
             Ok(_) => {
-                self.remember(id, names.clone());
+                self.remember(table, id, names.clone());
                 Ok(true)
             }
-            Err(Refusal::ConditionFailed { .. }) => Ok(false),
-            Err(refusal) => Err(refusal.into()),
+            Err(Refusal::ConditionFailed { .. }) => {
+                self.quota.release(table, caller, bytes, deadline).await;
+                Ok(false)
+            }
+            // The list may be stored all the same, so its reservation stays.
+            Err(refusal) => Err(failed(refusal)),
         }
     }
+}
+
+/// The system table is missing only while it is being cleared. "No such table" would be taken for the client's table.
+fn failed(refusal: Refusal) -> ApiError {
+    if refusal == Refusal::NoSuchTable { ApiError::unavailable() } else { refusal.into() }
 }
 
 fn key(id: u64) -> Key {

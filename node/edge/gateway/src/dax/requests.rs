@@ -1,6 +1,8 @@
 //! Requests of the accelerator's clients: reads them, has the operation carried out, writes the reply.
 
-use crate::{dynamodb::OperationHandler, gateway::Gateway, request_id::RequestId, service::Call};
+use crate::{
+    authorization::Rights, dynamodb::OperationHandler, gateway::Gateway, request_id::RequestId, service::Call,
+};
 use bytes::Bytes;
 use stator_api::{
     ApiError, Operation, Wire,
@@ -12,7 +14,7 @@ use stator_api::{
 };
 use stator_catalog::{Catalog, KeySchema, TableDescription};
 use stator_changelog::ChangedBy;
-use stator_cluster::Accelerators;
+use stator_cluster::{Accelerators, Deadline};
 use stator_dax::{ItemRequest, Method, PageRequest, Request};
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -38,6 +40,7 @@ impl Asked {
 
     /// The reply to the request, whatever comes of it.
     pub async fn answer(&mut self, gateway: &Gateway, call: &Call<'_>, arguments: &[Bytes]) -> Vec<u8> {
+        gateway.attribute_lists.forget_if_cleared();
         let mut schemas = Vec::new();
         let answering = self.carry_out(gateway, call, arguments, &mut schemas);
         let outcome = gateway.catch_panic(call.id, answering).await.unwrap_or_else(|| Err(ApiError::internal()));
@@ -53,7 +56,7 @@ impl Asked {
             };
             for names in unknown {
                 // Without a number for its names, an item cannot be shown.
-                if gateway.attribute_lists.define(names, deadline).await.is_err() {
+                if define(gateway, call, names, deadline).await.is_err() {
                     return self.refuse(gateway, call.id, error);
                 }
             }
@@ -177,7 +180,7 @@ async fn answer(
             .await
         }
         Request::DefineAttributeListId(names) => {
-            let id = gateway.attribute_lists.define(names.clone(), handler.deadline).await?;
+            let id = define(gateway, handler.call, names.clone(), handler.deadline).await?;
             write(handler, |reply| {
                 reply.whole(id);
                 Ok(())
@@ -251,6 +254,12 @@ async fn many_items<T: DaxPages>(
     write(handler, |reply| paging.reply_to_dax(asked, &table, reply)).await
 }
 
+/// The id of an attribute list. A new list counts towards the caller's quota.
+async fn define(gateway: &Gateway, call: &Call<'_>, names: Vec<String>, deadline: Deadline) -> Result<u64, ApiError> {
+    let caller = Rights { gateway, call }.principal(&gateway.tables.catalog())?;
+    gateway.attribute_lists.define(names, caller.as_ref(), deadline).await
+}
+
 /// Writes a reply, again if attribute lists in it had no number yet.
 async fn write(
     handler: &OperationHandler<'_>,
@@ -268,7 +277,7 @@ async fn write(
             Err(unknown) => unknown,
         };
         for names in unknown {
-            let defined = gateway.attribute_lists.define(names, handler.deadline).await;
+            let defined = define(gateway, handler.call, names, handler.deadline).await;
             // What was written is written: any other error would say that it is not.
             defined.map_err(|error| if is_write(handler.operation) { ApiError::internal() } else { error })?;
         }

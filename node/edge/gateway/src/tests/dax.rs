@@ -1,5 +1,7 @@
 //! The accelerator's protocol on a real listener, spoken byte by byte.
 
+mod attribute_lists;
+
 use super::world::{ACCESS_KEY, Edge, SECRET, open, soon};
 use crate::Settings;
 use hmac::{Hmac, KeyInit, Mac};
@@ -287,17 +289,6 @@ async fn a_node_that_stops_answers_what_is_under_way() {
     assert_eq!(client.last_words().await, b"");
     drop(other);
     soon(accelerator.serving).await.expect("it ends");
-}
-
-#[tokio::test]
-async fn attribute_lists_have_a_limit() {
-    let accelerator = Accelerator::start(Settings { attribute_lists_max: 2, ..open() }).await;
-    let mut client = accelerator.connect().await;
-    for (name, is_taken) in [(b"a", true), (b"b", true), (b"c", false), (b"a", true)] {
-        let reply = client.ask(&[&b"\x01\x3a\x49\x59\x27\xbb\x81\x61"[..], name].concat()).await;
-        assert!(reply.starts_with(if is_taken { b"\x80" } else { NOT_VALID }), "{reply:02x?}");
-        assert!(is_taken || String::from_utf8_lossy(&reply).contains("has 2 different sets of attribute names"));
-    }
 }
 
 #[tokio::test]

@@ -47,6 +47,7 @@ fn kinds() -> Vec<(Change, bool, u32)> {
         (Change::GlobalTable(Box::new(protect)), true, 0),
         (Change::Accelerator(AcceleratorChange::Dax(Box::new(dax))), true, 2),
         (Change::Accelerator(accelerate), false, 2),
+        (Change::Accelerator(AcceleratorChange::ClearAttributeLists(TableId(1))), false, 5),
         (ArchiveChange::CreateBackup { table: table(), name: "b".into(), number: 1 }.into(), true, 4),
         (ArchiveChange::Claim(1).into(), false, 4),
         (Change::Export(Box::new(ExportChange::Advance { id: job, progress: ExportProgress::Completed })), false, 4),
@@ -100,4 +101,21 @@ fn an_access_key_is_kept_as_it_was_given() {
         done(&mut catalog, Change::CreateAccessKey { id, secret, description, is_root });
         assert_eq!(catalog.access_keys().iter().collect::<Vec<_>>(), [&key]);
     }
+}
+
+#[test]
+fn clearing_attribute_lists_deletes_their_table_and_a_retry_spares_the_next_one() {
+    let mut catalog = cluster(1);
+    catalog.format = 5;
+    let table = SystemTable::AttributeLists;
+    let id = |catalog: &Catalog| catalog.system_table(table).map(|table| table.id);
+    done(&mut catalog, Change::CreateSystemTable { table, avoid: Vec::new() });
+    let first = id(&catalog).expect("it was created");
+    let clear = Change::Accelerator(AcceleratorChange::ClearAttributeLists(first));
+    done(&mut catalog, clear.clone());
+    done(&mut catalog, Change::TableDeleted { id: first });
+    assert_eq!(id(&catalog), None);
+    done(&mut catalog, Change::CreateSystemTable { table, avoid: Vec::new() });
+    assert!(id(&catalog) > Some(first));
+    assert_eq!(done(&mut catalog, clear), Outcome::Unchanged);
 }

@@ -1,0 +1,89 @@
+//! The limits of attribute lists, and clearing them.
+
+use super::*;
+use stator_catalog::{AcceleratorChange, Secret, SystemTable};
+
+/// Defines the list of one name. The error is the refusal as text.
+async fn define(client: &mut Client, name: &str) -> Result<(), String> {
+    let mut request = b"\x01\x3a\x49\x59\x27\xbb\x81".to_vec();
+    write_text(name, &mut request);
+    let reply = client.ask(&request).await;
+    assert!(reply.starts_with(b"\x80") || reply.starts_with(NOT_VALID), "{reply:02x?}");
+    if reply.starts_with(b"\x80") { Ok(()) } else { Err(String::from_utf8_lossy(&reply).into_owned()) }
+}
+
+async fn is_stored(client: &mut Client, name: &str) -> bool {
+    let mut request = b"\x01\x1a\x27\xf9\xbd\x71".to_vec();
+    write_head(Head::Unsigned(attribute_list_id(&[name], 0)), &mut request);
+    client.ask(&request).await.starts_with(b"\x80")
+}
+
+#[track_caller]
+fn assert_refused(outcome: Result<(), String>, expected: &str) {
+    assert!(outcome.as_ref().is_err_and(|text| text.contains(expected)), "{outcome:?}");
+}
+
+/// A connection of a new access key that is not the root key.
+async fn user(accelerator: &Accelerator, id: &str) -> Client {
+    let secret = Secret(SECRET.into());
+    let key = Change::CreateAccessKey { id: id.into(), secret, description: String::new(), is_root: false };
+    change(&accelerator.edge, key).await;
+    let mut client = accelerator.connect().await;
+    client.send(&authorization(id, SECRET, SystemClock.wall_ms())).await;
+    client
+}
+
+#[tokio::test]
+async fn a_list_over_64_kib_is_refused_and_not_stored() {
+    let accelerator = Accelerator::start(open()).await;
+    let mut client = accelerator.connect().await;
+    let name = "a".repeat(65_530);
+    assert_refused(define(&mut client, &name).await, "the accelerator allows 65536");
+    assert!(!is_stored(&mut client, &name).await);
+    assert_eq!(define(&mut client, &name[..65_000]).await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_new_list_is_refused_when_the_cluster_has_too_many_lists_or_bytes() {
+    let few_lists = Settings { attribute_lists_max: 2, ..open() };
+    for settings in [few_lists, Settings { attribute_lists_bytes_max: 2_500, ..open() }] {
+        let accelerator = Accelerator::start(settings).await;
+        let mut client = accelerator.connect().await;
+        let [a, b, c] = ["a", "b", "c"].map(|letter| letter.repeat(1_000));
+        assert_eq!([define(&mut client, &a).await, define(&mut client, &b).await], [Ok(()), Ok(())]);
+        assert_refused(define(&mut client, &c).await, "The cluster has reached its limit");
+        assert_eq!(define(&mut client, &a).await, Ok(()));
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_has_used_its_share_is_refused_and_other_keys_are_not() {
+    let few_lists = Settings { attribute_lists_max: 11, ..Settings::default() };
+    for settings in [few_lists, Settings { attribute_lists_bytes_max: 10_000, ..Settings::default() }] {
+        let accelerator = Accelerator::start(settings).await;
+        let (mut first, mut second) = (user(&accelerator, "AKIDFIRST").await, user(&accelerator, "AKIDSECOND").await);
+        let [a, b, c, d, e, f] = ["a", "b", "c", "d", "e", "f"].map(|letter| letter.repeat(1_000));
+        assert_eq!([define(&mut first, &a).await, define(&mut first, &b).await], [Ok(()), Ok(())]);
+        assert_refused(define(&mut first, &c).await, "user/AKIDFIRST has reached its limit");
+        assert_eq!(define(&mut second, &c).await, Ok(()));
+        assert_eq!(define(&mut first, &c).await, Ok(()), "a list that exists is free");
+        let mut root = accelerator.connect().await;
+        root.send(&signed()).await;
+        for name in [d, e, f] {
+            assert_eq!(define(&mut root, &name).await, Ok(()), "the root key has no share");
+        }
+    }
+}
+
+#[tokio::test]
+async fn clearing_forgets_all_lists_and_restores_the_shares() {
+    let accelerator = Accelerator::start(Settings { attribute_lists_max: 4, ..Settings::default() }).await;
+    let mut client = user(&accelerator, "AKIDFIRST").await;
+    assert_eq!(define(&mut client, "a").await, Ok(()));
+    assert_refused(define(&mut client, "b").await, "clear-attribute-lists");
+    let table = accelerator.edge.world.catalog().system_table(SystemTable::AttributeLists).expect("it has a list").id;
+    change(&accelerator.edge, Change::Accelerator(AcceleratorChange::ClearAttributeLists(table))).await;
+    assert!(!is_stored(&mut client, "a").await);
+    assert_eq!(define(&mut client, "b").await, Ok(()));
+    assert!(is_stored(&mut client, "b").await);
+}
