@@ -33,6 +33,28 @@ def checksum(content):
     return base64.b64encode(hashlib.md5(content).digest()).decode()
 
 
+def export_files(items_by_file, **summary):
+    """The files of an export in DynamoDB JSON, by their paths in its folder."""
+    files, lines = {"_started": b""}, []
+    for name, items in items_by_file.items():
+        content = gzip.compress("".join(json.dumps({"Item": item}) + "\n" for item in items).encode(), mtime=0)
+        files[f"data/{name}"] = content
+        key = f"AWSDynamoDB/1/data/{name}"
+        lines.append({"itemCount": len(items), "md5Checksum": checksum(content), "dataFileS3Key": key})
+    summary["itemCount"] = sum(line["itemCount"] for line in lines)
+    for name, documents in {"manifest-files": lines, "manifest-summary": [summary]}.items():
+        content = "".join(json.dumps(document) + "\n" for document in documents).encode()
+        files |= {f"{name}.json": content, f"{name}.md5": checksum(content).encode()}
+    return files
+
+
+def with_wrong_crc(text):
+    """A gzip file whose text can be read, and whose trailer shows that it is damaged."""
+    stored = bytearray(gzip.compress(text.encode()))
+    stored[-8] ^= 1
+    return bytes(stored)
+
+
 class Files:
     """An export, checked for what awslabs' loader (`load-export` of the bulk executor) needs: whole keys, both `.md5` files, checksums
     and counts that agree. `read` gives the bytes of a key."""

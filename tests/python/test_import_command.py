@@ -8,6 +8,9 @@ import subprocess
 import pytest
 
 from cluster import binary, wait_until
+from exports import export_files, with_wrong_crc
+
+on_one_node = pytest.mark.parametrize("cluster", ["one_node"], indirect=True)
 
 
 @pytest.fixture
@@ -34,6 +37,17 @@ def run(begin):
 def items(client, table):
     pages = client.get_paginator("scan").paginate(TableName=table, ConsistentRead=True)
     return [item for page in pages for item in page["Items"]]
+
+
+def store(folder, files):
+    for name, content in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        if content is not None:
+            (folder / name).write_bytes(content)
+
+
+def keyed(h, r=1):
+    return {"h": {"S": h}, "r": {"N": str(r)}}
 
 
 def test_a_folder_of_all_formats_makes_a_table(run, client, table_name, tmp_path):
@@ -82,17 +96,88 @@ def test_an_import_that_was_killed_goes_on(begin, run, client, table, tmp_path):
     client.delete_item(TableName=table, Key={"h": {"S": "first"}, "r": {"N": "1"}})
     status, out, err = run(*words)
     assert (status, out) == (3, f"2 items were put into {table}\n5,000 errors: not all records are in\n")
-    assert "going on behind 1 items" in err and not list(kept.iterdir())
+    assert "resuming after 1 item of" in err and not list(kept.iterdir())
     assert [item["h"]["S"] for item in items(client, table)] == ["second"]
 
 
 def test_what_is_not_one_table_is_refused_before_a_table_is_made(run, client, table_name, tmp_path):
     for name, kind in {"a": "FULL_EXPORT", "b": "FULL_EXPORT", "changes": "INCREMENTAL_EXPORT"}.items():
-        (tmp_path / "lake" / name).mkdir(parents=True)
-        (tmp_path / "lake" / name / "manifest-summary.json").write_text(json.dumps({"exportType": kind}))
-        (tmp_path / "lake" / name / "items").write_text(json.dumps({"id": name}))
+        store(tmp_path / "lake" / name, export_files({"items.gz": [{"id": {"S": name}}]}, exportType=kind))
     for named, told in {"lake": "are two exports", "lake/changes": "is an incremental export", "s3://lake/a": "import-table"}.items():
         status, _, err = run(named, "--table", table_name, "--key", "id")
         assert status == 2 and told in err, err
     assert table_name not in client.list_tables()["TableNames"]
     assert run("lake/a", "lake/b", "--table", table_name, "--key", "id")[0] == 0
+
+
+@on_one_node
+def test_a_stray_quote_is_an_error_and_no_quoting_imports_every_row(run, client, table, tmp_path):
+    (tmp_path / "rows.tsv").write_text('h\tr\tv\na\t1\tw\nb\t1\t"x\nc\t1\ty\nd\t1\t"z"\n')
+    status, out, err = run("rows.tsv", "--table", table)
+    assert (status, out) == (3, f"1 item was put into {table}\n1 error: not all records are in\n")
+    assert "begins with a quote in line 3" in err and "--no-quoting" in err
+    assert run("rows.tsv", "--table", table, "--no-quoting")[0] == 0
+    assert sorted(item["v"]["S"] for item in items(client, table)) == ['"x', '"z"', "w", "y"]
+
+
+@on_one_node
+@pytest.mark.parametrize("flags", [[], ["--format", "dynamodb-json"]])
+def test_typed_json_of_other_tools_is_imported(run, client, table, tmp_path, flags):
+    documents = {
+        "batch": {"ProductCatalog": [{"PutRequest": {"Item": keyed("batch")}}]},
+        "scan": {"Items": [keyed("scan")], "Count": 1, "ScannedCount": 1, "ConsumedCapacity": None},
+        "line": keyed("line"),
+        "array": [{"Item": keyed("array")}],
+    }
+    store(tmp_path, {name: json.dumps(document, indent=4).encode() for name, document in documents.items()})
+    assert run(*documents, "--table", table, *flags)[0] == 0
+    assert sorted(items(client, table), key=str) == sorted(map(keyed, documents), key=str)
+
+
+EXPORT = export_files({name: [keyed(name, r) for r in range(3)] for name in ("a.gz", "b.gz")})
+
+
+@on_one_node
+@pytest.mark.parametrize(
+    ("changed", "expected"),
+    [
+        ({"data/b.gz": None}, "missing or empty: b.gz."),
+        ({"data/a.gz": b""}, "missing or empty: a.gz."),
+        ({"data/a.gz": None, "data/b.gz": None}, "missing or empty: a.gz, b.gz."),
+        ({"data/b.gz": EXPORT["data/a.gz"]}, "the MD5 that its manifest lists: b.gz."),
+        ({"data/c.gz": EXPORT["data/a.gz"]}, "does not list: c.gz."),
+        ({name: None for name in EXPORT if "manifest" in name}, "it has no manifest-summary.json"),
+    ],
+)
+def test_an_export_that_differs_from_its_manifests_is_refused(run, client, table_name, tmp_path, changed, expected):
+    store(tmp_path / "export", EXPORT | changed)
+    for named in (".", "export", "export/data"):
+        status, _, err = run(named, "--table", table_name, "--key", "h,r:N")
+        assert status == 1 and expected in err and "Nothing was written" in err, err
+    assert table_name not in client.list_tables()["TableNames"]
+
+
+@on_one_node
+def test_a_whole_export_is_imported_and_a_wrong_item_count_fails(run, table, tmp_path):
+    store(tmp_path / "whole", EXPORT)
+    for named in ("whole", "whole/data"):
+        assert run(named, "--table", table)[:2] == (0, f"6 items were put into {table}\n")
+    files = EXPORT["manifest-files.json"].replace(b'"itemCount": 3', b'"itemCount": 4')
+    manifests = {"manifest-files.json": files, "manifest-summary.json": b'{"itemCount": 8}'}
+    store(tmp_path / "short", {name: content for name, content in EXPORT.items() if ".md5" not in name} | manifests)
+    status, _, err = run("short", "--table", table)
+    assert status == 1 and "has 3 records, but the export's manifest lists 4" in err
+
+
+@on_one_node
+def test_a_wrong_gzip_checksum_fails_the_import_and_says_what_was_written(run, client, table, tmp_path):
+    # The command sends its records when it has 4 MiB of them, which is after eleven of these.
+    large = "".join(f"large,{r},{'x' * 390_000}\n" for r in range(12))
+    files = {"1": b"first,1,x\n", "large": with_wrong_crc(large), "small": with_wrong_crc("small,1,x\n")}
+    store(tmp_path, files | {"2": b"last,1,x\n"})
+    status, out, err = run("1", "small", "2", "--table", table, "--header", "h,r,v")
+    assert (status, out) == (1, "") and f"1 item was already put into {table}, none of them from this file" in err
+    assert [item["h"]["S"] for item in items(client, table)] == ["first"]
+    status, _, err = run("1", "large", "2", "--table", table, "--header", "h,r,v")
+    assert status == 1 and f"12 items were already put into {table}, 11 of them from this file" in err
+    assert len(items(client, table)) == 12

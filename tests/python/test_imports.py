@@ -12,7 +12,8 @@ from botocore.exceptions import ClientError
 import cluster as clusters
 from cluster import wait_until
 from conftest import create_table
-from test_import_command import items
+from exports import with_wrong_crc
+from test_import_command import EXPORT, items
 from test_streams import everything, streams_client
 
 
@@ -279,6 +280,44 @@ def test_bulk_puts_that_fail_at_their_end_have_written(client, bucket, table_nam
     told = puts_when(client, start_puts(client, table_name, bucket({"1": line("b")}), "no-such-bucket"))
     assert put_counts(told) == ("FAILED", "S3NoSuchBucket", 1, 0) and told["FailureMessage"].startswith("Manifest is not available.")
     assert keys(client, table_name) == ["a", "b"]
+
+
+@on_one_node
+def test_a_stray_quote_fails_an_import(client, bucket, table_name):
+    source = bucket({"1": 'h,r,v\na,1,w\nb,1,"x\nc,1,y\nd,1,"z"\n'})
+    told = import_when(client, start_import(client, table_name, source, InputFormat="CSV"))
+    assert counts(told) == ("FAILED", "ItemValidationError", 1, 1) and keys(client, table_name) == ["a"]
+
+
+@on_one_node
+@pytest.mark.parametrize(
+    ("changed", "expected"),
+    [
+        ({"data/b.gz": None}, ["missing or empty: b.gz."]),
+        ({"data/b.gz": EXPORT["data/a.gz"]}, ["export/data/b.gz: ", "MD5", "already"]),
+        ({name: None for name in EXPORT} | {"data/a.gz": with_wrong_crc(line("a"))}, ["a.gz: ", "gzip", "already"]),
+    ],
+)
+def test_incomplete_or_damaged_input_fails_imports_and_bulk_puts(client, bucket, table_name, changed, expected):
+    source = bucket({f"export/{name}": content for name, content in (EXPORT | changed).items() if content is not None})
+    started = start_import(client, table_name, source, "export/data/", InputCompressionType="GZIP")
+    imported = import_when(client, started)
+    assert counts(imported)[:2] == ("FAILED", "ValidationException")
+    assert refusal(client.describe_table, TableName=table_name) == "ResourceNotFoundException"
+    create_table(client, table_name)
+    data = {"S3KeyPrefix": "export/data/", "InputCompressionType": "GZIP"}
+    put = puts_when(client, start_puts(client, table_name, source, source=data))
+    assert put_counts(put)[:2] == ("FAILED", "ValidationException")
+    for job in (imported, put):
+        assert all(words in job["FailureMessage"] for words in expected), job["FailureMessage"]
+
+
+@on_one_node
+def test_an_export_whose_manifests_may_not_be_read_is_imported_unchecked(client, bucket, table_name, s3_proxy):
+    source = bucket(EXPORT)
+    with s3_proxy.fault("refuse", path=f"/{source}/manifest"):
+        told = import_when(client, start_import(client, table_name, source, "data/", InputCompressionType="GZIP"))
+    assert counts(told) == ("COMPLETED", None, 6, 0)
 
 
 @on_one_node

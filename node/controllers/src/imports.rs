@@ -5,6 +5,7 @@
 
 mod bulk;
 mod input;
+mod manifest;
 mod new_table;
 mod worker;
 

@@ -3,6 +3,7 @@
 use super::{
     Shared,
     input::{Batch, Input, Sink, words},
+    manifest::BAD_INPUT,
     worker::{Kind, Stop, Worker, failure_of},
 };
 use bytes::Bytes;
@@ -195,8 +196,12 @@ impl Sink for BulkSink<'_> {
                 begun + Duration::from_secs_f64(consumed.total().halves() as f64 / 2.0 / units_max.max(1) as f64);
         }
         progress.usage = usage;
-        if let Some(Err(Unreadable::Compression(text))) = &batch.end {
-            progress.failure.get_or_insert(Failure::new("ValidationException", &format!("{}: {text}", batch.key)));
+        if let Some(Err(Unreadable::Damaged(reason))) = &batch.end {
+            let text = format!(
+                "{}: {reason}. Records of this object that were already processed, and may be wrong: {}",
+                batch.key, progress.records
+            );
+            progress.failure.get_or_insert(Failure::new(BAD_INPUT, &text));
         }
         Ok(refused)
     }

@@ -1,6 +1,9 @@
 //! The objects of a job, from its checkpoint on, as batches of checked puts.
 
-use super::worker::{INPUT_CHANGED, Stop, Worker, failure_of};
+use super::{
+    manifest::check_export,
+    worker::{INPUT_CHANGED, Stop, Worker, failure_of},
+};
 use futures::future::join;
 use stator_api::{ApiError, Wire, operation::put_of_record};
 use stator_catalog::{
@@ -8,7 +11,7 @@ use stator_catalog::{
     import::{Failure, InputCompression, InputFormat, Listing, Progress, ReadObject, Source, Step},
 };
 use stator_environment::{Bucket, Object, Objects};
-use stator_import::{Compression, Csv, Format, Next, Reader, Unreadable};
+use stator_import::{Compression, Csv, Format, Next, Reader, Unreadable, manifest::Manifest};
 use stator_partition::items::{Put, check_index_keys};
 use std::{future, sync::Arc, time::Duration};
 use xxhash_rust::xxh3::Xxh3;
@@ -28,9 +31,22 @@ pub(super) struct Batch {
     pub puts: Vec<(u64, Result<Put, String>)>,
     /// The object ends behind them: as it should, or early.
     pub end: Option<Result<(), Unreadable>>,
+    /// Whether the object is listed in an export's manifest.
+    is_in_manifest: bool,
     /// Of the object so far.
     stored_bytes: u64,
     text_bytes: u64,
+}
+
+impl Batch {
+    /// Why the object is corrupt, if it ends here for that reason. An object that gave no text, and that no manifest
+    /// lists, is more likely in another format than the job was told.
+    pub fn corruption(&self) -> Option<&str> {
+        match &self.end {
+            Some(Err(Unreadable::Damaged(reason))) if self.text_bytes > 0 || self.is_in_manifest => Some(reason),
+            _ => None,
+        }
+    }
 }
 
 /// Where batches go.
@@ -57,6 +73,8 @@ pub(super) struct Input {
     source: Source,
     store: Arc<dyn Objects>,
     pub listed: Vec<Object>,
+    /// If the objects are the data files of an export.
+    manifest: Option<Manifest>,
     /// The object that is being read, or is next; and how many of its records an earlier attempt has done.
     place: usize,
     skipped: u64,
@@ -92,10 +110,12 @@ impl Input {
                 "The objects under the prefix have changed while they were read",
             )));
         }
+        let manifest = check_export(worker, &*store, prefix, &listed).await?;
         Ok(Input {
             source: source.clone(),
             store,
             listed,
+            manifest,
             place: progress.objects.len(),
             skipped: progress.records,
             reader: None,
@@ -134,11 +154,14 @@ impl Input {
     async fn next<S: Sink>(&mut self, worker: &Worker) -> Result<Option<Batch>, Stop> {
         let Some(object) = self.listed.get(self.place) else { return Ok(None) };
         let table = worker.table()?;
+        let md5 = self.manifest.as_ref().and_then(|manifest| manifest.file(&object.key)).map(|file| file.md5);
         let (mut reader, mut given) = self.reader.take().unwrap_or_else(|| {
             let reader = reader(&self.source, &table).skipping(std::mem::take(&mut self.skipped));
+            let reader = if let Some(md5) = md5 { reader.with_md5(md5) } else { reader };
             (if S::HAS_CONDITIONS { reader.with_conditions() } else { reader }, 0)
         });
-        let mut batch = Batch { key: object.key.clone(), puts: Vec::new(), end: None, stored_bytes: 0, text_bytes: 0 };
+        let (key, is_in_manifest) = (object.key.clone(), md5.is_some());
+        let mut batch = Batch { key, puts: Vec::new(), end: None, is_in_manifest, stored_bytes: 0, text_bytes: 0 };
         loop {
             let table = table.clone();
             let needs_chunk;
@@ -153,16 +176,27 @@ impl Input {
             }
             let chunk = chunk(worker, &*self.store, object, given).await?;
             given += chunk.len() as u64;
-            reader.push(&chunk);
+            let is_last = chunk.is_empty();
+            // Pushing computes the MD5.
+            reader = worker
+                .compute(move || {
+                    reader.push(&chunk);
+                    reader
+                })
+                .await?;
             // A batch ends with each further chunk, whatever is in it: so the worker looks up in between.
-            if given > CHUNK_BYTES && !chunk.is_empty() {
+            if given > CHUNK_BYTES && !is_last {
                 break;
             }
         }
         (batch.stored_bytes, batch.text_bytes) = (reader.stored_bytes(), reader.text_bytes());
         match batch.end {
             None => self.reader = Some((reader, given)),
-            Some(Err(Unreadable::Compression(_))) => self.place += 1,
+            Some(Err(Unreadable::Damaged(_))) => {
+                // These records may be wrong, and are not written yet.
+                batch.puts.clear();
+                self.place += 1;
+            }
             Some(_) => (self.place, batch.stored_bytes) = (self.place + 1, object.bytes),
         }
         Ok(Some(batch))
@@ -185,7 +219,7 @@ fn reader(source: &Source, table: &TableDescription) -> Reader {
         InputFormat::Csv { delimiter, header } => {
             let types =
                 table.defined_attributes().map(|attribute| (attribute.name.clone(), attribute.key_type)).collect();
-            Format::Csv(Csv { delimiter: delimiter.unwrap_or(b','), header: header.clone(), types })
+            Format::Csv(Csv { delimiter: delimiter.unwrap_or(b','), has_quoting: true, header: header.clone(), types })
         }
     };
     let compression = match source.compression {

@@ -3,6 +3,7 @@
 use super::{
     Shared,
     input::{Batch, Input, Sink},
+    manifest::BAD_INPUT,
     worker::{Kind, Stop, Worker, failure_of},
 };
 use stator_api::operation::imports::{LOG_GROUP, import_arn};
@@ -68,6 +69,15 @@ impl Sink for ImportSink<'_> {
     const HAS_CONDITIONS: bool = false;
 
     async fn write(&mut self, worker: &Worker, batch: &Batch, progress: &mut Progress) -> Result<u64, Stop> {
+        // Any other code than that for invalid items deletes the table, which may hold corrupt items by now.
+        if let Some(reason) = batch.corruption() {
+            let text = format!(
+                "{}: {reason}. Items that were already written: {}. The table is deleted. Replace the object, and \
+                 import again",
+                batch.key, progress.items
+            );
+            return Err(Stop::Failed(Failure::new(BAD_INPUT, &text)));
+        }
         let valid = batch.puts.iter().filter_map(|(_, put)| put.as_ref().ok());
         let items: Vec<_> = valid.map(|put| (put.key.clone(), put.item.clone())).collect();
         let node = &worker.shared.node;

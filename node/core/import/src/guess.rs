@@ -1,5 +1,7 @@
 //! What a file is, by how it begins. For people at a command line: the API is always told.
 
+mod typed_json;
+
 use crate::{Compression, Csv, Format, compression::Decompressor, reader::BYTE_ORDER_MARK};
 use std::collections::BTreeMap;
 
@@ -38,6 +40,9 @@ fn of_text(text: &[u8]) -> Format {
     if begins(&["$ion_", "{Item:", "{'Item':"]) {
         return Format::Ion;
     }
+    if let Some(format) = typed_json::guess(text) {
+        return format;
+    }
     if begins(&[r#"{"Item":{"#]) {
         return Format::DynamoDbJson;
     }
@@ -47,5 +52,10 @@ fn of_text(text: &[u8]) -> Format {
     let header = text.trim_ascii_start().split(|byte| *byte == b'\n').next().unwrap_or_default();
     // Of equals the last wins. Colons and spaces are in too many names to be guessed.
     let most = b"|;\t,".iter().max_by_key(|delimiter| header.iter().filter(|byte| byte == delimiter).count());
-    Format::Csv(Csv { delimiter: most.copied().unwrap_or(b','), header: None, types: BTreeMap::new() })
+    Format::Csv(Csv {
+        delimiter: most.copied().unwrap_or(b','),
+        has_quoting: true,
+        header: None,
+        types: BTreeMap::new(),
+    })
 }

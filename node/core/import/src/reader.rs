@@ -3,10 +3,13 @@
 use crate::{
     compression::{Compression, Decompressor},
     csv::{Csv, Rows},
-    dynamodb_json, ion,
+    dynamodb_json::{self, Layout},
+    envelope::Container,
+    ion,
     record::{Entry, Fault, Record, Unreadable},
     splitter::{Splitter, Syntax},
 };
+use md5::{Digest, Md5};
 use stator_api::operation::RecordCondition;
 use std::{io::ErrorKind, ops::Range};
 
@@ -19,6 +22,8 @@ pub(crate) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 pub enum Format {
     /// `{"Item":{"pk":{"S":"a"}}}`
     DynamoDbJson,
+    /// DynamoDB JSON as other tools write it. The API does not offer this format.
+    TypedJson(Layout),
     /// `{Item:{pk:"a"}}`, as text.
     Ion,
     Csv(Csv),
@@ -47,6 +52,11 @@ pub struct Reader {
     unread: Range<usize>,
     text_bytes: u64,
     is_text_ended: bool,
+    /// The MD5 of the stored bytes so far, and the one that the whole file must have.
+    md5: Option<(Md5, [u8; 16])>,
+    /// An error in the text, held back until the file's checksums are verified: damage often shows first as bad text,
+    /// and then the records before it may be wrong too.
+    text_error: Option<Unreadable>,
     /// `Ended` or `Unreadable`, which stay.
     end: Option<Next>,
 }
@@ -59,7 +69,7 @@ struct Records {
 }
 
 enum Source {
-    Split(Splitter, Parse),
+    Split(Box<Splitter>, Parse),
     Csv(Box<Rows>),
 }
 
@@ -67,18 +77,42 @@ type Parse = fn(&str) -> Result<Option<Record>, Fault>;
 
 impl Reader {
     pub fn new(format: Format, compression: Compression) -> Reader {
+        let json_in =
+            |container, parse: Parse| Source::Split(Box::new(Splitter::new(Syntax::JsonIn(container))), parse);
+        let wrapped_item: Parse = |text| dynamodb_json::record(text).map(Some);
+        let bare_item: Parse = |text| dynamodb_json::bare_item(text).map(Some);
         let source = match format {
-            Format::DynamoDbJson => {
-                Source::Split(Splitter::new(Syntax::Json), |text| dynamodb_json::record(text).map(Some))
+            Format::DynamoDbJson => Source::Split(Box::new(Splitter::new(Syntax::Json)), wrapped_item),
+            Format::TypedJson(Layout::Items) => json_in(Container::Sequence, bare_item),
+            Format::TypedJson(Layout::WrappedItems) => json_in(Container::Sequence, wrapped_item),
+            Format::TypedJson(Layout::ScanOutput) => json_in(Container::ScanPages, bare_item),
+            Format::TypedJson(Layout::BatchWriteInput) => {
+                json_in(Container::BatchRequests, |text| dynamodb_json::write_request(text).map(Some))
             }
-            Format::Ion => Source::Split(Splitter::new(Syntax::Ion), ion::record),
-            Format::Json => Source::Split(Splitter::new(Syntax::JsonOrList), |text| ion::plain_json(text).map(Some)),
+            Format::Ion => Source::Split(Box::new(Splitter::new(Syntax::Ion)), ion::record),
+            Format::Json => json_in(Container::Sequence, |text| ion::plain_json(text).map(Some)),
             Format::Csv(csv) => Source::Csv(Box::new(Rows::new(csv))),
         };
         let records = Records { source, allows_conditions: false, skipped: 0, next: 0 };
         let decompressor = Decompressor::new(compression);
         let piece = vec![0; PIECE_BYTES];
-        Reader { decompressor, records, piece, unread: 0..0, text_bytes: 0, is_text_ended: false, end: None }
+        Reader {
+            decompressor,
+            records,
+            piece,
+            unread: 0..0,
+            text_bytes: 0,
+            is_text_ended: false,
+            md5: None,
+            text_error: None,
+            end: None,
+        }
+    }
+
+    /// The file ends as [`Unreadable::Damaged`] unless its stored bytes have this MD5. Call it before the first push.
+    pub fn with_md5(mut self, expected: [u8; 16]) -> Reader {
+        self.md5 = Some((Md5::new(), expected));
+        self
     }
 
     /// Records may have conditions, as those of bulk puts.
@@ -95,6 +129,9 @@ impl Reader {
 
     /// The next stored bytes. An empty chunk is the end of the file.
     pub fn push(&mut self, chunk: &[u8]) {
+        if let Some((md5, _)) = &mut self.md5 {
+            md5.update(chunk);
+        }
         let stored = self.decompressor.stored_mut();
         stored.push(chunk);
         stored.is_ended |= chunk.is_empty();
@@ -119,12 +156,23 @@ impl Reader {
     }
 
     fn step(&mut self) -> Result<Next, Unreadable> {
+        if let Some(error) = &self.text_error {
+            let has_checksum = self.md5.is_some() || !matches!(self.decompressor, Decompressor::None(_));
+            if self.is_text_ended || !has_checksum {
+                return Err(error.clone());
+            }
+            self.unread = 0..0;
+            return self.decompress();
+        }
         let may_be_mark = self.text_bytes < BYTE_ORDER_MARK.len() as u64 && !self.is_text_ended;
         let entry = if !self.unread.is_empty() && !may_be_mark {
             let mut text = &self.piece[self.unread.clone()];
-            let entry = self.records.next(&mut text)?;
+            let entry = self.records.next(&mut text);
             self.unread.start = self.unread.end - text.len();
-            entry
+            entry.unwrap_or_else(|error| {
+                self.text_error = Some(error);
+                None
+            })
         } else if self.is_text_ended {
             self.end = Some(Next::Ended);
             self.records.last()?
@@ -140,8 +188,13 @@ impl Reader {
         let count = match self.decompressor.read(&mut self.piece[held..]) {
             Ok(count) => count,
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Next::NeedsChunk),
-            Err(error) => return Err(Unreadable::Compression(error.to_string())),
+            Err(error) => return Err(Unreadable::Damaged(error.to_string())),
         };
+        if count == 0 && self.md5.take().is_some_and(|(md5, expected)| <[u8; 16]>::from(md5.finalize()) != expected) {
+            return Err(Unreadable::Damaged(
+                "The file does not have the MD5 that the export's manifest lists".to_owned(),
+            ));
+        }
         let has_mark = self.text_bytes == held as u64 && self.piece[..held + count].starts_with(BYTE_ORDER_MARK);
         self.unread = if has_mark { BYTE_ORDER_MARK.len() } else { 0 }..held + count;
         self.text_bytes += count as u64;
@@ -182,6 +235,7 @@ impl Records {
             Ok(Some(record)) => Ok(record),
             Err(Fault::Invalid(text)) => Err(text),
             Err(Fault::Malformed(text)) => return Err(Unreadable::Text(text)),
+            Err(Fault::Quoting(text)) => return Err(Unreadable::Quoting(text)),
         };
         let index = self.next;
         self.next += 1;

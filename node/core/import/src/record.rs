@@ -28,9 +28,13 @@ pub struct Entry {
 /// Why the rest of a file cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Unreadable {
-    /// The stored bytes are not in the compression that was named, or are cut or damaged.
+    /// The stored bytes fail a checksum, are truncated, or are not in the compression that was named. The records
+    /// that were read from them may be wrong.
     #[error("{0}. Remainder of the file will not be processed")]
-    Compression(String),
+    Damaged(String),
+    /// A quoted field of CSV does not end as RFC 4180 demands, so it is unknown where its row ends.
+    #[error("{0}. Remainder of the file will not be processed")]
+    Quoting(String),
     /// The text is not in the format that was named.
     #[error("{0}. Remainder of the file will not be processed")]
     Text(String),
@@ -42,6 +46,8 @@ pub(crate) enum Fault {
     /// It is well formed, and no table would take it.
     Invalid(String),
     Malformed(String),
+    /// See [`Unreadable::Quoting`].
+    Quoting(String),
 }
 
 impl Fault {

@@ -1,13 +1,16 @@
 //! Finds where the records of JSON and Ion end: where the brackets close. So one may take several lines, and a line may have several.
 
-use crate::record::{Fault, RECORD_BYTES_MAX, RECORD_VALUES_MAX};
+use crate::{
+    envelope::{Container, Envelope},
+    record::{Fault, RECORD_BYTES_MAX, RECORD_VALUES_MAX},
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Syntax {
     /// Objects, one behind the other.
     Json,
-    /// The same, or a list of them.
-    JsonOrList,
+    /// Objects inside other JSON.
+    JsonIn(Container),
     /// Version markers and comments before a record are part of its text.
     Ion,
 }
@@ -36,6 +39,7 @@ enum Within {
 
 pub(crate) struct Splitter {
     syntax: Syntax,
+    envelope: Option<Envelope>,
     within: Within,
     depth: u64,
     commas: usize,
@@ -48,15 +52,26 @@ pub(crate) struct Splitter {
 impl Splitter {
     pub(crate) fn new(syntax: Syntax) -> Splitter {
         let text = Vec::new();
-        Splitter { syntax, within: Within::Nothing, depth: 0, commas: 0, text, is_too_large: false, has_begun: false }
+        let envelope = if let Syntax::JsonIn(container) = syntax { Some(Envelope::new(container)) } else { None };
+        Splitter {
+            syntax,
+            envelope,
+            within: Within::Nothing,
+            depth: 0,
+            commas: 0,
+            text,
+            is_too_large: false,
+            has_begun: false,
+        }
     }
 
     /// Takes bytes off `rest` up to the end of the next record. `None`: all are taken, and it has not ended.
     pub(crate) fn next(&mut self, rest: &mut &[u8]) -> Option<Result<&[u8], Fault>> {
         if !self.has_begun {
-            let is_in_list = |byte| self.syntax == Syntax::JsonOrList && b"[,]".contains(&byte);
-            let gap = rest.iter().take_while(|byte| byte.is_ascii_whitespace() || is_in_list(**byte)).count();
-            *rest = &rest[gap..];
+            if let Some(Err(fault)) = self.envelope.as_mut().map(|envelope| envelope.skip(rest)) {
+                return Some(Err(fault));
+            }
+            *rest = rest.trim_ascii_start();
             if *rest.first()? != b'{' && self.syntax != Syntax::Ion {
                 return Some(Err(Fault::malformed("A record must be a JSON object")));
             }
@@ -79,7 +94,10 @@ impl Splitter {
 
     /// What stands behind the last record, at the end of the file.
     pub(crate) fn rest(&self) -> Option<Result<&[u8], Fault>> {
-        self.has_begun.then(|| match self.depth > 0 || self.is_too_large {
+        if !self.has_begun {
+            return self.envelope.as_ref()?.finish().err().map(Err);
+        }
+        Some(match self.depth > 0 || self.is_too_large {
             true => Err(Fault::malformed("A record is not closed before the end of the file")),
             false => Ok(self.text.as_slice()),
         })

@@ -1,3 +1,6 @@
+mod csv_quoting;
+mod typed_json;
+
 use crate::{fuzz::read_all, report::gzip, *};
 use proptest::prelude::*;
 use stator_api::operation::RecordCondition;
@@ -9,7 +12,7 @@ use stator_item::{
 fn csv(header: Option<&[&str]>) -> Format {
     let types = [("n".to_owned(), KeyType::Number), ("b".to_owned(), KeyType::Binary)].into();
     let header = header.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
-    Format::Csv(Csv { delimiter: b',', header, types })
+    Format::Csv(Csv { delimiter: b',', has_quoting: true, header, types })
 }
 
 fn item(json: &str) -> Item {
@@ -192,7 +195,7 @@ fn compression_is_checked() {
         changed[stored.len() - 1] ^= 1;
         let cut = (1..stored.len()).map(|length| stored[..length].to_vec());
         for damaged in cut.chain([changed, text.to_vec(), [&stored, b"more".as_slice()].concat()]) {
-            assert!(matches!(read(&damaged).1, Next::Unreadable(Unreadable::Compression(_))), "{damaged:?}");
+            assert!(matches!(read(&damaged).1, Next::Unreadable(Unreadable::Damaged(_))), "{damaged:?}");
         }
     }
     let skippable = [&[0x53, 0x2a, 0x4d, 0x18, 2, 0, 0, 0, 9, 9], zstd(text).as_slice()].concat();
@@ -200,8 +203,39 @@ fn compression_is_checked() {
 }
 
 #[test]
+fn damage_that_shows_first_as_bad_text_is_reported_as_damage() {
+    let text = format!("{{}}\nbroken{}", " ".repeat(100_000));
+    for (compression, mut stored) in
+        [(Compression::Gzip, gzip(text.as_bytes())), (Compression::Zstd, zstd(text.as_bytes()))]
+    {
+        assert!(matches!(read_stored(Format::Json, compression, &stored).1, Next::Unreadable(Unreadable::Text(_))));
+        *stored.last_mut().expect("it has a trailer") ^= 1;
+        assert!(matches!(read_stored(Format::Json, compression, &stored).1, Next::Unreadable(Unreadable::Damaged(_))));
+    }
+}
+
+#[test]
+fn a_file_with_another_md5_than_expected_is_damaged() {
+    use md5::{Digest, Md5};
+    for (compression, stored, is_valid) in [
+        (Compression::Gzip, gzip(b"{}\n{}"), true),
+        (Compression::Gzip, Vec::new(), true),
+        (Compression::None, b"{}\nbroken".to_vec(), false),
+    ] {
+        let end = |md5| read_all(Reader::new(Format::Json, compression).with_md5(md5), &stored, || 3).1;
+        match end(Md5::digest(&stored).into()) {
+            Next::Ended if is_valid => {}
+            Next::Unreadable(Unreadable::Text(_)) if !is_valid => {}
+            other => panic!("{other:?}"),
+        }
+        assert!(matches!(end([0; 16]), Next::Unreadable(Unreadable::Damaged(_))));
+    }
+}
+
+#[test]
 fn formats_are_guessed() {
-    let delimited = |delimiter| Format::Csv(Csv { delimiter, header: None, types: Default::default() });
+    let delimited =
+        |delimiter| Format::Csv(Csv { delimiter, has_quoting: true, header: None, types: Default::default() });
     for (text, format) in [
         ("{ \"Item\": {\"a\":{\"S\":\"b\"}}}", Format::DynamoDbJson),
         ("$ion_1_0 {Item:{}}", Format::Ion),
@@ -221,6 +255,8 @@ fn tokens() -> impl Strategy<Value = String> {
     let tokens = [
         "{Item:{a:",
         "{\"Item\":{\"a\":{\"S\":",
+        "{\"Items\":[",
+        "\"NextToken\":",
         "}}",
         "}",
         "{",
@@ -251,9 +287,10 @@ proptest! {
 
     #[test]
     fn any_text_is_read_alike_however_it_is_cut(text in tokens()) {
-        for format in [Format::DynamoDbJson, Format::Ion, Format::Json, csv(None)] {
+        for format in fuzz::formats() {
             read(format, &text);
         }
+        fuzz::read_any(text.as_bytes());
     }
 
     #[test]

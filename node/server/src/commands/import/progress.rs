@@ -1,6 +1,6 @@
 //! How far an import has come: told on the standard error output, and kept in a file for the next attempt.
 
-use super::{ImportArgs, files::File, table::Table};
+use super::{ImportArgs, counted, files::File, items_were, table::Table};
 use crate::{commands::meter::Meter, show};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -16,6 +16,9 @@ pub struct Place {
     pub file: usize,
     pub records: u64,
     pub items: u64,
+    /// The part of `items` that came from the next file.
+    #[serde(default)]
+    pub file_items: u64,
     pub errors: u64,
 }
 
@@ -32,8 +35,9 @@ pub struct Progress {
 impl Progress {
     /// Goes on where an import of the same files, unchanged, into the same table was interrupted.
     pub fn begin(arguments: &ImportArgs, table: &Table, files: &[File]) -> Progress {
-        let ImportArgs { format, compression, delimiter, header, .. } = arguments;
-        let mut name = Sha256::new_with_prefix(format!("{:?}", (&table.id, format, compression, delimiter, header)));
+        let ImportArgs { format, compression, delimiter, no_quoting, header, .. } = arguments;
+        let mut name =
+            Sha256::new_with_prefix(format!("{:?}", (&table.id, format, compression, delimiter, no_quoting, header)));
         files.iter().for_each(|file| name.update(format!("{:?}", (show::path(&file.path), file.bytes, file.modified))));
         let kept_in = state_folder().map(|folder| folder.join("stator/imports").join(hex::encode(name.finalize())));
         let kept = kept_in.as_ref().filter(|_| !arguments.restart).and_then(|path| fs::read(path).ok());
@@ -47,10 +51,8 @@ impl Progress {
             meter: Meter::default(),
         };
         if kept.is_some() {
-            progress.meter.line(&format!(
-                "going on behind {} items of an earlier attempt; --restart begins anew",
-                show::count(place.items)
-            ));
+            let items = counted(place.items, "item");
+            progress.meter.line(&format!("resuming after {items} of an earlier attempt; --restart starts over"));
         }
         progress
     }
@@ -62,7 +64,7 @@ impl Progress {
     }
 
     pub fn next_file(&mut self, done: &File) {
-        (self.place.file, self.place.records) = (self.place.file + 1, 0);
+        self.place = Place { file: self.place.file + 1, records: 0, file_items: 0, ..self.place };
         self.done_bytes += done.bytes;
         self.advance(0);
     }
@@ -81,7 +83,7 @@ impl Progress {
     pub fn interrupted(&mut self) {
         if self.kept_in.is_some() && self.place.items > 0 {
             self.meter
-                .line(&format!("{} items are in; the same command goes on from there", show::count(self.place.items)));
+                .line(&format!("{} put so far; run the same command again to resume", items_were(self.place.items)));
         }
     }
 

@@ -30,7 +30,7 @@ pub fn invalid_of_long() -> Vec<(String, u64)> {
 
 /// The reader of imports unpacks it: each line is a row of one column.
 fn lines_of(stored: &[u8], compression: Compression) -> Vec<Json> {
-    let csv = Csv { delimiter: 0, header: Some(vec!["line".to_owned()]), types: [].into() };
+    let csv = Csv { delimiter: 0, has_quoting: false, header: Some(vec!["line".to_owned()]), types: [].into() };
     let (rows, _) = read_all(Reader::new(Format::Csv(csv), compression), stored, || usize::MAX);
     let parse = |row: Entry| match &row.record.expect("a line").item["line"] {
         Value::String(line) => serde_json::from_str(line).expect("lines are JSON"),

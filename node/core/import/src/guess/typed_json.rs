@@ -1,0 +1,125 @@
+//! Recognises the layouts of DynamoDB JSON by the beginning of a file, which may end anywhere.
+//!
+//! An object counts as a typed item only if all its members look like `"name":{"S":...}`. Such an object cannot be an
+//! item in plain JSON, because a key attribute cannot be a map.
+
+use crate::{Format, Layout, envelope::SCAN_MEMBERS};
+use Token::{Close, Open, OpenArray, Text};
+
+const TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "M", "L", "SS", "NS", "BS"];
+
+/// Commas and colons are left out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Token<'t> {
+    Open,
+    OpenArray,
+    /// Of an object or an array.
+    Close,
+    /// A string, with its escapes as they are written.
+    Text(&'t [u8]),
+    /// A number, a boolean or null.
+    Scalar,
+}
+
+/// `None`: the text is not DynamoDB JSON.
+pub(super) fn guess(text: &[u8]) -> Option<Format> {
+    let tokens = tokens(text);
+    let is_write = |name: &[u8]| name == b"PutRequest" || name == b"DeleteRequest";
+    let layout = match tokens.as_slice() {
+        [Open, Text(b"Item"), item @ ..] if is_item(item) => return Some(Format::DynamoDbJson),
+        [OpenArray, Open, Text(b"Item"), item @ ..] if is_item(item) => Layout::WrappedItems,
+        [Open, Text(_), OpenArray, Open, Text(request), Open, ..]
+        | [Open, Text(b"RequestItems"), Open, Text(_), OpenArray, Open, Text(request), Open, ..]
+            if is_write(request) =>
+        {
+            Layout::BatchWriteInput
+        }
+        [OpenArray, item @ ..] | item if is_item(item) => Layout::Items,
+        [Open, members @ ..] if is_scan_page(members) => Layout::ScanOutput,
+        _ => return None,
+    };
+    Some(Format::TypedJson(layout))
+}
+
+/// Leaves out a string that the text ends in.
+fn tokens(mut text: &[u8]) -> Vec<Token<'_>> {
+    let is_scalar = |byte: &u8| !byte.is_ascii_whitespace() && !b"{}[],:\"".contains(byte);
+    let mut tokens = Vec::new();
+    while let Some(byte) = text.split_off_first() {
+        match byte {
+            b'{' => tokens.push(Open),
+            b'[' => tokens.push(OpenArray),
+            b'}' | b']' => tokens.push(Close),
+            b'"' => {
+                let Some(length) = string_length(text) else { break };
+                tokens.push(Text(&text[..length]));
+                text = &text[length + 1..];
+            }
+            _ if is_scalar(byte) => {
+                tokens.push(Token::Scalar);
+                text = &text[text.iter().take_while(|byte| is_scalar(byte)).count()..];
+            }
+            _ => {}
+        }
+    }
+    tokens
+}
+
+/// The number of bytes before the closing quote.
+fn string_length(text: &[u8]) -> Option<usize> {
+    let mut at = 0;
+    loop {
+        match text.get(at)? {
+            b'"' => return Some(at),
+            b'\\' => at += 2,
+            _ => at += 1,
+        }
+    }
+}
+
+/// The tokens that follow the first value. Empty if they end inside it.
+fn after_value<'a, 't>(mut tokens: &'a [Token<'t>]) -> &'a [Token<'t>] {
+    let mut depth = 0_i64;
+    while let Some(token) = tokens.split_off_first() {
+        depth += i64::from(matches!(token, Open | OpenArray)) - i64::from(*token == Close);
+        if depth <= 0 {
+            break;
+        }
+    }
+    tokens
+}
+
+fn is_one_of(names: &[&str], name: &[u8]) -> bool {
+    names.iter().any(|known| known.as_bytes() == name)
+}
+
+/// Whether the tokens begin with an object that has typed attributes, and no other members as far as they reach.
+fn is_item(tokens: &[Token<'_>]) -> bool {
+    let Some((Open, mut members)) = tokens.split_first() else { return false };
+    let mut has_attribute = false;
+    loop {
+        match members {
+            [Text(_), Open, Text(name), value @ ..] if is_one_of(&TYPES, name) => match after_value(value) {
+                [Close, rest @ ..] => (members, has_attribute) = (rest, true),
+                rest => return rest.is_empty(),
+            },
+            [] | [Close, ..] | [Text(_)] | [Text(_), Open] => return has_attribute,
+            _ => return false,
+        }
+    }
+}
+
+/// Whether the members of an object are those of a page of Scan, with typed items or none.
+fn is_scan_page(mut members: &[Token<'_>]) -> bool {
+    let mut has_items = false;
+    while let [Text(name), value @ ..] = members {
+        match value {
+            _ if !is_one_of(&SCAN_MEMBERS, name) => return false,
+            _ if *name != b"Items" => {}
+            [OpenArray, items @ ..] if items.first() == Some(&Close) || is_item(items) => has_items = true,
+            _ => return false,
+        }
+        members = after_value(value);
+    }
+    has_items
+}
