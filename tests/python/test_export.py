@@ -123,7 +123,8 @@ def test_a_full_export_is_read_by_aws_dynamodb_io_duckdb_and_pyarrow(nodes, s3, 
         assert ordered(job.read_dynamodb_json(client, s3.client)) == ITEMS
     for number, key in enumerate(files.keys):
         (tmp_path / f"{number}.json.gz").write_bytes(s3.read(bucket, key))
-    found = duckdb.sql(f"SELECT count(*), max(Item.text.S) FROM read_json('{tmp_path}/*.json.gz', union_by_name = true)")
+    source = f"read_json('{tmp_path}/*.json.gz', sample_size = -1, union_by_name = true)"
+    found = duckdb.sql(f"SELECT count(*), max(Item.text.S) FROM {source}")
     assert found.fetchall() == [(len(ITEMS), ODD["text"]["S"])]
     assert sum(pyarrow.json.read_json(path).num_rows for path in tmp_path.iterdir()) == len(ITEMS)
 
