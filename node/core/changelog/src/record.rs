@@ -63,11 +63,17 @@ pub struct ChangeRecord {
     pub timestamp: Timestamp,
     /// When the record was applied, in milliseconds since 1970; never falls along a log. Given then; 0 while it is in flight.
     pub created_ms: u64,
-    /// Region in which the write was made; 0 is this one.
+    /// Where the time in `timestamp` comes from: 0, or [`ChangeRecord::BACKDATED`].
     pub origin: u8,
     /// The item before and after, as `stator_item::row` encodes items; `None` where there was or is none.
     pub old_image: Option<Bytes>,
     pub new_image: Option<Bytes>,
+}
+
+impl ChangeRecord {
+    /// The `origin` of a write to a global table whose version has the time of the other regions, because this region's
+    /// clock was ahead of theirs.
+    pub const BACKDATED: u8 = 1;
 }
 
 impl ChangeKind {

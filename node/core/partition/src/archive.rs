@@ -18,12 +18,14 @@ use crate::{
     effects::Effects,
     evaluate::{Outcome, Reading, Turn},
     parts::PartChange,
+    regions::CLOCKS_APART_MS_MAX,
     reply::{Refusal, Reply},
     rows::ReadError,
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::archive::{ChainId, Moment};
-use stator_item::IndexNumber;
+use stator_changelog::ChangeRecord;
+use stator_item::{IndexNumber, Timestamp};
 use stator_mutants::{Mutant, is};
 use std::collections::BTreeSet;
 
@@ -102,5 +104,15 @@ impl Reading<'_> {
     /// Whether a write needs a change record for the archive. While an end is in flight, one is written that nobody reads.
     pub(crate) fn is_archived(&self) -> bool {
         !self.state().parts.archive.chains.is_empty() || self.in_flight().archive.keeps.is_some()
+    }
+
+    /// Marks the change records of a command at `now` if their versions have the earlier time of other regions. The
+    /// archive would otherwise date them before cuts that are already settled.
+    pub(crate) fn mark_backdated(&self, effects: &mut Effects, now: Timestamp) {
+        let is_ahead = |agreed_ms: u64| now.wall_ms.saturating_sub(agreed_ms) > CLOCKS_APART_MS_MAX;
+        if self.regions_ms.is_some_and(is_ahead) {
+            let records = effects.items.iter_mut().map(|item| &mut item.change).chain([&mut effects.change]);
+            records.flatten().for_each(|record| record.origin = ChangeRecord::BACKDATED);
+        }
     }
 }

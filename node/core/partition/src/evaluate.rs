@@ -81,7 +81,8 @@ pub fn evaluate(call: &Call<'_>, base: &Base<'_>, now: Now) -> Result<Evaluated,
         Some(outcome) => (None, timestamp, outcome),
         None => {
             let turn = Turn { call, now, timestamp };
-            let (effects, timestamp, reply) = turn.evaluate(&mut reading)?;
+            let (mut effects, timestamp, reply) = turn.evaluate(&mut reading)?;
+            effects.iter_mut().for_each(|effects| reading.mark_backdated(effects, timestamp));
             (turn.remember(effects, &reply), timestamp, reply)
         }
     };

@@ -13,8 +13,8 @@ use crate::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{TableDescription, archive::ChainId};
-use stator_changelog::{ChangeKind, ChangeRecord, SequenceNumber};
-use stator_item::{IndexNumber, key, row};
+use stator_changelog::{ChangeKind, ChangeRecord, ChangedBy, SequenceNumber};
+use stator_item::{IndexNumber, Timestamp, key, row};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 /// Bytes of a row key before its token: table and index.
@@ -57,11 +57,16 @@ pub struct ReadCopy {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CopyPage {
     pub rows: Vec<Row>,
-    /// When each was last written, in milliseconds since 1970.
+    /// When each was last written, in milliseconds since 1970, with the bit [`CopyPage::FOREIGN`].
     pub written_ms: Vec<u64>,
     pub is_last: bool,
     /// The partition's last record then.
     pub read_at: SequenceNumber,
+}
+
+impl CopyPage {
+    /// Set in `written_ms` if another region wrote the item. It arrived here at some unknown later time.
+    pub const FOREIGN: u64 = 1 << 63;
 }
 
 /// The changes behind a record. Ends with the one that makes `bytes_max` full.
@@ -112,7 +117,8 @@ impl Read for ReadCopy {
         visit_until(rows, FamilyKind::Items, &(start, end), Direction::Forward, |row_key, stored| {
             let row = row::split_row(stored)?;
             let item = Bytes::copy_from_slice(row.encoded_item);
-            page.written_ms.push(row.header.written.wall_ms);
+            let written = row.header.written;
+            page.written_ms.push(written.wall_ms | if is_foreign(written, state) { CopyPage::FOREIGN } else { 0 });
             page.rows.push(Row { key: from_token(row_key), item });
             bytes += (row_key.len() + stored.len()) as u64;
             page.is_last = bytes < self.bytes_max;
@@ -150,13 +156,22 @@ fn item_change(record: ChangeRecord, table: &TableDescription, state: &ReadState
     Ok(ItemChange { key, at_ms, old: record.old_image, new: record.new_image })
 }
 
-/// A write happens at its version, which a transaction has from its decision. One of another region happens here when it arrives, and so
-/// does one whose version had to be above such a write's.
+/// A write happens at its version, so that all items of a transaction have the time of its decision. In a global table
+/// some versions only order conflicting writes and may be much older than the change. Those changes happen when they
+/// are applied: expiries, backdated writes, and writes of other regions.
 fn happened_ms(record: &ChangeRecord, state: &ReadState) -> u64 {
-    match state.parts.regions.region() {
-        Some(own) if !regions::is_of(own, record.timestamp) => record.created_ms,
-        Some(_) | None => record.timestamp.wall_ms.min(record.created_ms),
+    if is_foreign(record.timestamp, state)
+        || record.by == ChangedBy::TimeToLive
+        || record.origin == ChangeRecord::BACKDATED
+    {
+        record.created_ms
+    } else {
+        record.timestamp.wall_ms.min(record.created_ms)
     }
+}
+
+fn is_foreign(version: Timestamp, state: &ReadState) -> bool {
+    state.parts.regions.region().is_some_and(|own| !regions::is_of(own, version))
 }
 
 impl Read for ShowArchive {

@@ -130,7 +130,7 @@ pub(crate) fn changes(
         changes.push(IndexRow { sequence, key: old.row_key.into(), value: None });
     }
     if let Some(new) = new {
-        let header = RowHeader { written: record.timestamp, origin: record.origin };
+        let header = RowHeader { written: record.timestamp, origin: 0 };
         changes.push(put(sequence, &header, new));
     }
     Ok(changes)

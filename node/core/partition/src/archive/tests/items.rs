@@ -2,11 +2,14 @@
 
 use super::*;
 use crate::{
+    expiry::{Expire, Window},
     items::{COLLECTION_BYTES_MAX, collection_row_key, encode_collection_size},
     regions::{ItemVersion, Merge, Replicate},
+    rows::EXPIRIES,
     streams::STREAM_BYTES_MAX,
     testing::show_item,
 };
+use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus};
 use stator_changelog::ChangedBy;
 use stator_item::RegionId;
 
@@ -92,8 +95,40 @@ fn a_write_of_another_region_happens_when_it_arrives() {
     write_at(&mut leader, 8_000, "delete a=4");
     assert_eq!(times(&leader), [5_000, 5_000, 6_000, 7_000]);
     assert_eq!(ask(&leader, ShowArchive).stored_ms, Some(4_999));
+    let mut written_ms = ask(&leader, ReadCopy { after: Bytes::new(), bytes_max: u64::MAX }).written_ms;
+    written_ms.sort_unstable();
+    assert_eq!(written_ms, [7_000, 90_000, 2_000 | CopyPage::FOREIGN]);
     let touched = ask(&leader, ReadChanges { after: SequenceNumber(4), bytes_max: 1 });
     assert_eq!(touched, Changes { changes: Vec::new(), up_to: SequenceNumber(5) });
+}
+
+/// The leader of a global table that has a chain, and time to live in the attribute `t`.
+fn global_leader() -> Leader {
+    let time_to_live = Some(TimeToLive { attribute: "t".into(), status: TimeToLiveStatus::Enabled, changed_ms: 0 });
+    let mut leader = Leader::of(TableDescription { time_to_live, ..table(false, false) });
+    let (region, other) = (RegionId(1 << 31 | 1), RegionId(1 << 31 | 2));
+    tell(&mut leader, Replicate { version: 1, region, to: [other].into(), lost: BTreeSet::new() });
+    tell_all(&mut leader, [keep(1, &[1])]);
+    leader
+}
+
+#[test]
+fn an_expiry_in_a_global_table_happens_when_it_is_applied() {
+    let mut leader = global_leader();
+    write_at(&mut leader, 2_000, "put a=1 t=8");
+    leader.now_ms = 9_000;
+    let due = own_rows(&leader.replica, EXPIRIES);
+    tell(&mut leader, Expire { due, window: Window::at(9_000) });
+    assert_eq!(times(&leader), [2_000, 9_000]);
+}
+
+#[test]
+fn a_write_happens_after_a_cut_though_other_regions_clocks_are_behind() {
+    let mut leader = global_leader();
+    (leader.now_ms, leader.ahead_ms) = (60_000, Some(50_000));
+    tell(&mut leader, Cut { at_ms: 60_000 });
+    write_at(&mut leader, 61_000, "put a=1");
+    assert_eq!(times(&leader), [61_000]);
 }
 
 #[test]
