@@ -47,7 +47,7 @@ def test_an_index_is_held_against_its_table(tmp_path, count):
         for node in reversed(cluster.nodes):
             node.stop()
         compared = [
-            [int(number) for number in re.findall(r"(\d+) (?:items|entries)", note)]
+            [int(number) for number in re.findall(r"(\d+) (?:item|entr)", note.replace(",", ""))]
             for node in cluster.nodes
             for note in checked(node)["notes"]
             if note.startswith("index by_g of table indexed")

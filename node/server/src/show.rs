@@ -120,16 +120,26 @@ pub fn count(number: u64) -> String {
     groups.collect::<Vec<_>>().join(",")
 }
 
-/// A time in its two largest units, as `5m 44s`.
+/// A count with its noun, as `1 item` or `2,000 items`. `plural` ends in `s`, or in `ies` for a noun that ends in `y`.
+pub fn counted(number: u64, plural: &str) -> String {
+    match (number, plural.strip_suffix("ies")) {
+        (1, Some(stem)) => format!("1 {stem}y"),
+        (1, None) => format!("1 {}", plural.strip_suffix('s').unwrap_or(plural)),
+        _ => format!("{} {plural}", count(number)),
+    }
+}
+
+/// A time in its two largest units, as `5m 44s`. The second is left out if it is 0.
 pub fn duration(ms: u64) -> String {
     let seconds = ms / 1_000;
-    match seconds {
-        0 => format!("{ms} ms"),
-        1..60 => format!("{seconds}s"),
-        60..3_600 => format!("{}m {}s", seconds / 60, seconds % 60),
-        3_600..86_400 => format!("{}h {}m", seconds / 3_600, seconds / 60 % 60),
-        _ => format!("{}d {}h", seconds / 86_400, seconds / 3_600 % 24),
-    }
+    let ((large, large_unit), (small, small_unit)) = match seconds {
+        0 => return format!("{ms} ms"),
+        1..60 => return format!("{seconds}s"),
+        60..3_600 => ((seconds / 60, 'm'), (seconds % 60, 's')),
+        3_600..86_400 => ((seconds / 3_600, 'h'), (seconds / 60 % 60, 'm')),
+        _ => ((seconds / 86_400, 'd'), (seconds / 3_600 % 24, 'h')),
+    };
+    if small == 0 { format!("{large}{large_unit}") } else { format!("{large}{large_unit} {small}{small_unit}") }
 }
 
 /// Milliseconds since 1970 as a moment of UTC.
@@ -161,12 +171,18 @@ mod tests {
         for (number, shown) in [(0, "0"), (999, "999"), (20_000, "20,000"), (1_234_567, "1,234,567")] {
             assert_eq!(count(number), shown);
         }
+        let nouns = [(0, "items"), (1, "items"), (1, "entries"), (2_000, "entries")];
+        assert_eq!(
+            nouns.map(|(number, noun)| counted(number, noun)),
+            ["0 items", "1 item", "1 entry", "2,000 entries"]
+        );
         for (ms, shown) in [
             (0, "0 ms"),
             (999, "999 ms"),
             (59_999, "59s"),
             (344_353, "5m 44s"),
             (7_260_000, "2h 1m"),
+            (86_400_000, "1d"),
             (90_000_000, "1d 1h"),
         ] {
             assert_eq!(duration(ms), shown);

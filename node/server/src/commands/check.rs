@@ -95,7 +95,7 @@ fn look_at(rows: &Arc<dyn Rows>, log: &FileLog, report: &mut Report) -> Result<(
     if let Some((catalog, digest)) = &catalog {
         applied.extend(digest.position.map(|position| (PartitionId::CATALOG, position)));
         report.partitions.push(described(PartitionId::CATALOG, Some("the catalog"), digest));
-        report.notes.push(format!("catalog: {} tables", catalog.tables().count()));
+        report.notes.push(format!("catalog: {}", show::counted(catalog.tables().count() as u64, "tables")));
     }
     for partition in stored_partitions(&**rows)? {
         match check_stored(rows, partition)? {
@@ -142,8 +142,9 @@ fn look_at_indexes(rows: &Arc<dyn Rows>, report: &mut Report) -> Result<(), Disk
     for StoredIndex { table, index, compared } in check_stored_indexes(rows)? {
         let Compared { checked, left_out } = compared;
         let mut note = format!(
-            "index {index} of table {table}: {} items and {} entries compared",
-            checked.items, checked.index_entries
+            "index {index} of table {table}: {} and {} compared",
+            show::counted(checked.items, "items"),
+            show::counted(checked.index_entries, "entries")
         );
         if left_out > 0 {
             note += &format!("; {left_out} pairs of partitions not, as one is behind the other");

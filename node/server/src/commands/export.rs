@@ -96,7 +96,7 @@ pub async fn run(arguments: ExportArgs) -> Result<(), ServerError> {
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }
-    eprintln!("{} items, {}", show::count(run.export.items), Size(run.export.read_bytes));
+    eprintln!("{}, {}", show::counted(run.export.items, "items"), Size(run.export.read_bytes));
     show::line(&format!("{}/{}", run.bucket.location(), run.export.summary_key()));
     Ok(())
 }

@@ -100,20 +100,15 @@ pub async fn run(arguments: ImportArgs) -> Result<ExitCode, ServerError> {
     let place = progress.end();
     show::line(&format!("{} put into {}", items_were(place.items), table.name));
     if place.errors > 0 {
-        show::line(&format!("{}: not all records are in", counted(place.errors, "error")));
+        show::line(&format!("{}: not all records are in", show::counted(place.errors, "errors")));
         return Ok(ExitCode::from(3));
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// "1 item", "2 items".
-fn counted(count: u64, noun: &str) -> String {
-    format!("{} {noun}{}", show::count(count), if count == 1 { "" } else { "s" })
-}
-
 /// "1 item was", "2 items were".
 fn items_were(count: u64) -> String {
-    format!("{} {}", counted(count, "item"), if count == 1 { "was" } else { "were" })
+    format!("{} {}", show::counted(count, "items"), if count == 1 { "was" } else { "were" })
 }
 
 /// The error for a file that cannot be trusted, with the items that are in the table already.

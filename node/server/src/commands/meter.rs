@@ -65,7 +65,7 @@ impl Drop for Meter {
 /// `earlier`: how long ago so many bytes were done.
 fn describe(things: &str, progress: Progress, earlier: Option<(Duration, u64)>) -> String {
     let Progress { items, bytes, bytes_expected } = progress;
-    let mut text = format!("{} {things}, {}", show::count(items), Size(bytes));
+    let mut text = format!("{}, {}", show::counted(items, things), Size(bytes));
     if bytes_expected > bytes {
         text += &format!(" of about {}", Size(bytes_expected));
         if let Some((ago, then)) = earlier.filter(|(_, then)| bytes > *then) {

@@ -110,9 +110,9 @@ fn print(status: &StatusReply, with_partitions: bool) {
     let reads = from_memory.hits + from_memory.misses;
     if let Some(percent) = (from_memory.hits * 100).checked_div(reads) {
         show::line(&format!(
-            "accelerator: {percent} % of {} reads from memory; {} entries with {}, vouched for {} ms ago",
-            show::count(reads),
-            show::count(from_memory.entries),
+            "accelerator: {percent} % of {} from memory; {} with {}, vouched for {} ms ago",
+            show::counted(reads, "reads"),
+            show::counted(from_memory.entries, "entries"),
             Size(from_memory.bytes),
             from_memory.age_ms
         ));

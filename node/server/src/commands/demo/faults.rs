@@ -79,7 +79,7 @@ impl<'a> Faults<'a> {
             }
             _ => format!("you cut node {id} off from the others"),
         };
-        if led > 0 { format!("{done}, the leader of {led} partitions") } else { done }
+        if led > 0 { format!("{done}, the leader of {}", crate::show::counted(led, "partitions")) } else { done }
     }
 
     fn break_line(&self, board: &mut Board, fault: Fault) -> String {

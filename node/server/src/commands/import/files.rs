@@ -1,7 +1,7 @@
 //! Which files are meant, and their records.
 
-use super::{CompressionName, FormatName, ImportArgs, counted, export::Export, table::Table};
-use crate::error::ServerError;
+use super::{CompressionName, FormatName, ImportArgs, export::Export, table::Table};
+use crate::{error::ServerError, show};
 use stator_import::{
     Compression, Csv, Entry, Format, Next, Reader, Unreadable, guess_compression, guess_format,
     manifest::METADATA_FILES,
@@ -125,7 +125,7 @@ impl<'f> OpenFile<'f> {
         match (&self.unreadable, self.listed_items) {
             (Some(Unreadable::Damaged(reason)), _) => Some(reason.clone()),
             (None, Some(listed)) if listed != records => {
-                Some(format!("The file has {}, but the export's manifest lists {listed}", counted(records, "record")))
+                Some(format!("The file has {}, but the export's manifest lists {listed}", show::counted(records, "records")))
             }
             _ => None,
         }

@@ -1,6 +1,6 @@
 //! How far an import has come: told on the standard error output, and kept in a file for the next attempt.
 
-use super::{ImportArgs, counted, files::File, items_were, table::Table};
+use super::{ImportArgs, files::File, items_were, table::Table};
 use crate::{commands::meter::Meter, show};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -51,7 +51,7 @@ impl Progress {
             meter: Meter::default(),
         };
         if kept.is_some() {
-            let items = counted(place.items, "item");
+            let items = show::counted(place.items, "items");
             progress.meter.line(&format!("resuming after {items} of an earlier attempt; --restart starts over"));
         }
         progress
