@@ -9,10 +9,11 @@ import pytest
 import cluster as clusters
 from cluster import wait_until
 from conftest import create_table, drop_table
-from test_backup_commands import KEY, a_moment, back_up, backups, change, cut, numbered, started, stator, wait_archived, warnings
+from test_backup_commands import KEY, back_up, backups, change, cut, numbered, started, stator, wait_archived, warnings
 from test_backups import fill, items, recover
 
 FORKED = "changes that this cluster has not made"
+LEASED = "another cluster with the same identity holds the lease"
 
 
 @pytest.fixture
@@ -68,35 +69,28 @@ def test_a_cluster_that_goes_back_to_older_data_restores_none_of_what_it_gave_up
     check_restores(node, client, numbered(5 + written))
 
 
-@pytest.fixture
-def twins(start, tmp_path):
+@pytest.mark.slow
+def test_a_copy_of_a_cluster_writes_and_deletes_nothing_until_the_original_stops(start, tmp_path):
     node, client = start()
     protected(node, client, tmp_path)
+    backup = back_up(node, "orders")
     node.stop()
     shutil.copytree(node.data, tmp_path / "clone" / node.data.name)
-    node.start().wait_ready()
-    return node, client, *start("clone")
-
-
-def test_an_idle_original_restores_nothing_of_its_clone(twins, tmp_path):
-    node, client, clone, of_clone = twins
+    back_up(node.start().wait_ready(), "orders")
+    clone, of_clone = start("clone")
     fill(of_clone, "orders", range(100, 103))
-    moment = a_moment().isoformat()
-    wait_until(lambda: is_backed_up(clone), what="a backup")
-    stator(node, "restore", "orders", "--time", moment, "--to", "back", exits=1)
-    wait_until(lambda: FORKED in warnings(node), what="the warning")
-    told = stator(node, "archive", "restore", tmp_path / "archive", "--table", "orders", "--time", moment, "--to", "back-2", exits=1)
-    assert "but not that one" in told
+    stator(clone, "backup", "delete", backup)
+    wait_until(lambda: LEASED in warnings(clone), what="the warning")
+    assert LEASED in stator(clone, "backup", "create", "orders", exits=1) and LEASED in clone.log.read_text()
 
-
-def test_a_clone_does_not_get_into_the_backups_of_its_original(twins):
-    node, client, clone, of_clone = twins
-    fill(of_clone, "orders", range(100, 103))
     fill(client, "orders", range(5, 8))
-    wait_until(lambda: FORKED in warnings(node) + warnings(clone), what="the warning")
-    # Whichever has noticed it, this one may only notice it now.
-    wait_until(lambda: is_backed_up(node), what="a backup")
     check_restores(node, client, numbered(8))
+    stator(node, "restore", "orders", "--backup", backup, "--to", "first")
+    assert warnings(node) == ""
+
+    # To the archive, the copy now is a cluster that has gone back to older data.
+    node.kill()
+    wait_until(lambda: FORKED in warnings(clone), 400, "the takeover")
 
 
 @pytest.mark.parametrize(("pattern", "harm"), [("log-*", cut), ("copy-*", change)])

@@ -145,7 +145,8 @@ def test_a_table_is_restored_to_a_time_and_after_its_deletion(client, node, orde
 
 
 def test_a_schedule_makes_and_deletes_backups_and_says_when_it_is_late(cluster, client, node, orders):
-    assert "keeps 1 to" in stator(node, "backup", "schedule", orders, "--every", "1s", exits=1)
+    refused = stator(node, "backup", "schedule", orders, "--every", "1m", "--keep", "1d", exits=1)
+    assert "every 1m, each kept for 1d, makes 1,440 backups, and a schedule may keep at most 1,000" in refused
     stator(node, "backup", "schedule", orders, "--every", "1s", "--keep", "3s")
     assert "every 1s, and each backup is kept for 2s" in stator(node, "backup", "schedule", orders, "--keep", "2s")
     first = wait_until(lambda: backups(node, orders))[0]
@@ -160,6 +161,27 @@ def test_a_schedule_makes_and_deletes_backups_and_says_when_it_is_late(cluster, 
     assert "is late" not in warnings(node)
 
 
+def drop_copy(path, part):
+    """Rewrites a manifest so that it is valid, but lacks the copied items of one partition."""
+    manifest = json.loads(path.read_text().splitlines()[0])
+    manifest["parts"][part]["copy"] = []
+    line = json.dumps(manifest)
+    path.write_text(f"{line}\n{json.dumps({'sha256': hashlib.sha256(line.encode()).hexdigest()})}\n")
+
+
+def test_a_restore_of_a_table_that_was_created_again_names_the_backup_of_the_deleted_one(client, node, orders):
+    recover(client, orders)
+    drop_table(client, orders)
+    wait_until(lambda: orders not in client.list_tables()["TableNames"])
+    create_table(client, orders)
+    recover(client, orders)
+    (last,) = backups(node, orders)
+    said = stator(node, "restore", orders, "--to", f"{orders}-new")
+    assert "is restored with 0 items" in said and f"--backup {last['id']}" in said
+    said = stator(node, "restore", orders, "--to", f"{orders}-old", "--backup", last["id"])
+    assert "is restored with 30 items" in said and "--backup" not in said
+
+
 def test_a_drill_tells_later_writes_from_items_that_a_backup_lacks(client, node, orders):
     # Pages of the two tables end at different keys.
     for number in range(100, 112):
@@ -167,14 +189,11 @@ def test_a_drill_tells_later_writes_from_items_that_a_backup_lacks(client, node,
     back_up(node, orders)
     fill(client, orders, [30, 31, 100])
     client.delete_item(TableName=orders, Key={name: item(0)[name] for name in "hr"})
-    assert "40 items are equal; 3 were written and 1 deleted since" in stator(node, "archive", "drill", orders)
+    assert "40 items equal; 3 written and 1 deleted since" in stator(node, "archive", "drill", orders)
 
     (path,) = (node.data / "archive" / "manifests" / orders).glob("*/backup-*.json")
-    manifest = json.loads(path.read_text().splitlines()[0])
-    manifest["parts"][1]["copy"] = []
-    line = json.dumps(manifest)
-    path.write_text(f"{line}\n{json.dumps({'sha256': hashlib.sha256(line.encode()).hexdigest()})}\n")
-    assert "were restored otherwise, or not at all" in stator(node, "archive", "drill", orders, exits=1)
+    drop_copy(path, 1)
+    assert "that nobody has written since" in stator(node, "archive", "drill", orders, exits=1)
     assert f"{orders}.stator-drill" not in client.list_tables()["TableNames"]
 
 
@@ -214,6 +233,8 @@ def test_another_cluster_restores_from_the_files_alone(left, other):
     for count, wanted in {30: ["--backup", backup], 40: ["--time", moment.isoformat()], 50: []}.items():
         stator(node, "archive", "restore", folder, "--table", "kept", "--to", f"kept-{count}", *wanted)
         assert items(other.client(), f"kept-{count}", IndexName="by-g") == numbered(count)
+    # This cluster would give a new table one partition.
+    assert {table["partitions"] for table in node.status()["tables"] if table["name"].startswith("kept-")} == {3}
     for told, wanted in {"nothing of a table unknown": ["unknown"], "but not that one": ["kept", "--time", "1h"]}.items():
         assert told in stator(node, "archive", "restore", folder, "--table", *wanted, exits=1)
     assert "nothing of a table unknown" in stator(node, "archive", "verify", folder, "--table", "unknown", exits=1)
@@ -245,7 +266,8 @@ def test_a_cluster_begins_anew_in_the_place_of_a_lost_archive(tmp_path):
             recover(client, table)
         drop_table(client, "deleted")
         wait_until(lambda: [one["status"] for one in backups(node, "deleted")] == ["AVAILABLE"], what="its last backup")
-        shutil.rmtree(tmp_path / "archive")
+        # In one step, because the node keeps writing its lease there.
+        (tmp_path / "archive").rename(tmp_path / "lost")
         assert "does not exist" in stator(node, "backup", "create", "stays", exits=1)
         (tmp_path / "archive").mkdir()
         assert "is not the archive that this cluster has written to" in warnings(node)
@@ -275,8 +297,8 @@ def test_a_new_key_encrypts_what_follows_and_the_old_one_reads_what_was_before(t
         wait_until(lambda: key_id in stator(node, "archive", "list"), what="a copy under the new key")
         back_up(node, "orders")
         assert [one["key_id"] == key_id for one in backups(node, "orders")] == [False, True]
-        assert "5 items are equal; 5 were written" in stator(node, "archive", "drill", "orders", "--backup", before)
-        assert "10 items are equal" in stator(node, "archive", "drill", "orders")
+        assert "5 items equal; 5 written" in stator(node, "archive", "drill", "orders", "--backup", before)
+        assert "10 items equal" in stator(node, "archive", "drill", "orders")
     finally:
         cluster.kill()
 

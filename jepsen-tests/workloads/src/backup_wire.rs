@@ -53,6 +53,8 @@ pub enum BackupAnswer {
     InUse,
     /// `InvalidRestoreTimeException` and `PointInTimeRecoveryUnavailableException`.
     OutsideOfWindow,
+    /// `InvalidRestoreTimeException` for a time inside the window at which a clock was wrong.
+    ClockSkew,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -127,6 +129,7 @@ pub fn refusal(name: &str, said: &str) -> Option<Outcome> {
     Some(Ok(Answer::Backups(match name {
         "BackupNotFoundException" => BackupAnswer::NoSuchBackup,
         "BackupInUseException" => BackupAnswer::InUse,
+        "InvalidRestoreTimeException" if said.starts_with("A clock was wrong") => BackupAnswer::ClockSkew,
         "InvalidRestoreTimeException" | "PointInTimeRecoveryUnavailableException" => BackupAnswer::OutsideOfWindow,
         "ContinuousBackupsUnavailableException" => return Some(Err(Failure::Definite(said.to_owned()))),
         _ => return None,

@@ -2,7 +2,10 @@
 
 use crate::cluster::Cluster;
 use parking_lot::Mutex;
-use stator_archive::{Folder, layout::CLAIM};
+use stator_archive::{
+    Folder,
+    layout::{CLAIM, LEASE},
+};
 use stator_catalog::{
     Catalog, TableStatus,
     archive::{BackupState, ChainState},
@@ -15,13 +18,15 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub(crate) const FELL_BEHIND: &str = "behind the changes of a partition";
 
 /// Notes, for ever, what fails for no good reason. The simulated store loses and changes nothing, so a chain may break only at its quota,
-/// and a restore may fail only with its chain.
-pub async fn note_failures(cluster: Arc<Cluster>, noted: Arc<Mutex<BTreeSet<String>>>) {
+/// and a restore may fail only with its chain. With `is_time_steady` no clock is ever wrong, so no time may be refused.
+pub async fn note_failures(cluster: Arc<Cluster>, is_time_steady: bool, noted: Arc<Mutex<BTreeSet<String>>>) {
     let mut revision = 0;
     loop {
         if let Some(catalog) = cluster.newest_catalog().filter(|catalog| catalog.revision() > revision) {
             revision = catalog.revision();
             noted.lock().extend(broken_chains(&catalog));
+            let skewed = catalog.archive_clocks.skews.keys().filter(|_| is_time_steady);
+            noted.lock().extend(skewed.map(|table| format!("table {table:?} has a skew, though all clocks are right")));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -84,7 +89,7 @@ fn cursors_of_ended_chains(cluster: &Cluster, catalog: &Catalog) -> Vec<String> 
 fn files_of_forgotten_chains(cluster: &Cluster, catalog: &Catalog) -> Vec<String> {
     let folders = catalog.archive.chains.values().map(|chain| Folder::from(&**chain));
     let prefixes: Vec<String> = folders.flat_map(|folder| [folder.data(), folder.manifests()]).collect();
-    let is_known = |key: &String| key == CLAIM || prefixes.iter().any(|prefix| key.starts_with(prefix));
+    let is_known = |key: &String| key == CLAIM || key == LEASE || prefixes.iter().any(|prefix| key.starts_with(prefix));
     let unknown = cluster.stores.listed_keys().into_iter().filter(|key| !is_known(key));
     unknown.map(|key| format!("{key} belongs to no chain")).collect()
 }

@@ -144,7 +144,7 @@ async fn unfold(seed: u64, settings: &RunSettings) -> Outcome {
     if let Some(setup) = &mix.archive {
         world.note(|| format!("{setup:?}"));
         *cluster.stores.setup.lock() = setup.clone();
-        tokio::spawn(note_failures(cluster.clone(), failures.clone()));
+        tokio::spawn(note_failures(cluster.clone(), mix.is_time_steady(), failures.clone()));
     }
     let mut neighbour = None;
     let lived = async {

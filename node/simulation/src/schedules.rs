@@ -248,6 +248,14 @@ schedules! {
     DAMAGED_FILES = "damaged-files", archive::keeping::damaged_files;
     /// Restores wait for a copy, get on bit by bit, and get nowhere.
     SLOW_RESTORES = "slow-restores", archive::keeping::slow_restores;
+    /// All clocks are ahead for a few writes, and are then corrected: each restore is exact or refused.
+    ARCHIVE_CLOCKS_AHEAD = "archive-clocks-ahead", archive::safeguards::clocks_ahead;
+    /// All nodes start with clocks that are 40 days ahead: backups expire only if the clocks stay there.
+    START_FAR_AHEAD = "start-far-ahead", archive::safeguards::start_far_ahead;
+    /// A copy of the cluster holds the archive's lease, and then stops.
+    ARCHIVE_LEASE = "archive-lease", archive::safeguards::lease_of_copy;
+    /// One partition gets all writes: the table is copied again only when that pays.
+    HOT_PARTITION = "hot-partition", archive::safeguards::hot_partition;
     /// A stream is disabled, and a day passes.
     OLD_STREAM = "old-stream", archive::keeping::old_stream;
     /// A trigger's leader loses its power shortly after a call, on a table with little load: no record comes twice.

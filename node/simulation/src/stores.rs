@@ -67,6 +67,7 @@ impl ArchiveSetup {
         let mut settings = Settings {
             interval: dice.between(Duration::from_millis(200), Duration::from_secs(4)),
             dropped_kept_for: dice.between(Duration::from_millis(100), Duration::from_secs(4)),
+            chain_age_least: Duration::ZERO,
             ..Settings::default()
         };
         if dice.chance(800) {

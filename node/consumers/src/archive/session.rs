@@ -11,7 +11,7 @@ use stator_cluster::Consistency;
 use stator_mutants::{Mutant, is};
 use stator_partition::{
     PartitionState,
-    archive::{CopyProgress, Cut, LogProgress, MoveChain, ReadChanges, ReadCopy},
+    archive::{CopyProgress, Cut, LogProgress, MoveChain, ReadChanges, ReadCopy, ShowArchive},
     transactions::{TransactionId, Unfinished},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -165,6 +165,8 @@ impl<'a> Session<'a> {
         if !is_forked((&self.archive.store, &self.chain), self.led, cursor, own.as_ref()).await? {
             return Ok(());
         }
+        // A copy of the cluster must not break the chain of the original, which holds the lease.
+        self.archive.check_writable().await?;
         if let Some(own) = own {
             let label = Folder::from(&*self.chain).segment(self.led.replica.description().id.0, own.span());
             self.archive.store.objects.delete(&(label + &own.file.sha256)).await?;
@@ -190,9 +192,9 @@ impl<'a> Session<'a> {
 
     /// Stores all changes that were applied at the look. The last segment, which may be empty, says what is settled.
     async fn store_log(&self, look: &Look) -> Result<(), ArchiveError> {
-        self.archive.check().await?;
         let (mut from, file_bytes) = (look.log, self.archive.settings.file_bytes);
         loop {
+            self.archive.check_writable().await?;
             let (mut to, mut changes, mut bytes) = (from, Vec::new(), 0);
             while to.up_to < look.last_change && bytes < file_bytes {
                 let read =
@@ -222,17 +224,31 @@ impl<'a> Session<'a> {
     async fn check_growth(&self, log: &LogProgress, look: &Look) -> Result<(), ArchiveError> {
         let settings = &self.archive.settings;
         let age = Duration::from_millis(log.latest_ms.saturating_sub(self.chain.from_ms));
-        let is_outgrown = log.bytes > look.items_bytes.max(settings.chain_bytes_least)
-            || log.segments > settings.chain_segments_max
-            || age > settings.chain_age_max;
         let known = self.archiver.node.catalog().archive.chain(self.chain.table, self.chain.id).cloned();
-        let may_end = known.is_some_and(|chain| chain.is_continuous && chain.is_copied() && !chain.is_outgrown);
-        if is_outgrown && may_end { self.change(ChainChange::Outgrown).await } else { Ok(()) }
+        if !known.is_some_and(|chain| chain.is_continuous && chain.is_copied() && !chain.is_outgrown) {
+            return Ok(());
+        }
+        let is_large_here = log.bytes > look.items_bytes.max(settings.chain_bytes_least);
+        let is_outgrown = log.segments > settings.chain_segments_max
+            || age > settings.chain_age_max
+            || (is_large_here && age >= settings.chain_age_least && self.has_outgrown_table().await?);
+        if is_outgrown { self.change(ChainChange::Outgrown).await } else { Ok(()) }
+    }
+
+    /// Whether the segments of all partitions are larger than the table. A new chain copies every partition, so one hot
+    /// partition alone does not justify it.
+    async fn has_outgrown_table(&self) -> Result<bool, ArchiveError> {
+        let statuses = self.archive.ask_all(self.chain.table, &ShowArchive).await?;
+        let cursors = statuses.iter().filter_map(|status| status.chains.get(&self.chain.id));
+        let segments_bytes: u64 = cursors.map(|cursor| cursor.log.bytes).sum();
+        // A cut at time 0 changes nothing, and returns the partition's size.
+        let sizes = self.archive.ask_all(self.chain.table, &Cut { at_ms: 0 }).await?;
+        Ok(segments_bytes > sizes.iter().map(|moment| moment.bytes).sum::<u64>())
     }
 
     /// Stores the next file of the copy.
     async fn store_rows(&self, files: usize, mut after: bytes::Bytes) -> Result<(), ArchiveError> {
-        self.archive.check().await?;
+        self.archive.check_writable().await?;
         let (node, file_bytes) = (&self.archiver.node, self.archive.settings.file_bytes);
         let _copying = self.archiver.copying.lock().await;
         let (mut rows, mut bytes) = (Vec::new(), 0);

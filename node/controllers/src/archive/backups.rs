@@ -7,7 +7,7 @@ use stator_archive::{BackupLabel, File, Folder, Manifest};
 use stator_backups::ArchiveError;
 use stator_catalog::{
     Catalog, JobId, TableDescription,
-    archive::{ArchiveChange, Backup, BackupChange, BackupKind, BackupState, ChainState},
+    archive::{ArchiveChange, Backup, BackupChange, BackupKind, BackupState, ChainState, is_backup_due},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -36,7 +36,7 @@ impl Backups {
             }
             (BackupState::Deleted, _) => Some(Step::Delete),
             (BackupState::Available | BackupState::Failed(_), _) => {
-                catalog.archive.has_expired(backup, self.0.age.now_ms()).then_some(Step::Expire)
+                catalog.archive.may_expire(backup, self.0.retention_ms(catalog)).then_some(Step::Expire)
             }
         }
     }
@@ -56,12 +56,13 @@ impl Backups {
                 if manifest.is_continuous || backup.kind == BackupKind::System {
                     archive.break_if_damaged(chain, self.read_files(&manifest).await).await?;
                 }
+                archive.check_writable().await?;
                 archive.break_if_damaged(chain, archive.store.write_manifest(&key, &manifest).await).await?;
                 BackupChange::Stored
             }
-            Step::Expire => BackupChange::Expire { now_ms: self.0.age.now_ms() },
+            Step::Expire => BackupChange::Expire { now_ms: self.0.retention_ms(&self.0.node.catalog()) },
             Step::Delete => {
-                archive.check().await?;
+                archive.check_writable().await?;
                 archive.store.objects.delete(&key).await?;
                 BackupChange::Forget
             }
@@ -119,13 +120,14 @@ impl Job for Schedules {
 
     fn due(&self, catalog: &Catalog) -> Vec<String> {
         let now_ms = self.0.node.environment().clock.wall_ms();
-        let is_due = |table: &&String| catalog.table(table).is_some() && catalog.archive.is_due(table, now_ms);
+        let is_due = |table: &&String| catalog.table(table).is_some() && is_backup_due(catalog, table, now_ms);
         catalog.archive.schedules.keys().filter(is_due).cloned().collect()
     }
 
     async fn work(&self, table: &String) -> Result<(), ArchiveError> {
         let Shared { node, archive, .. } = &*self.0;
-        if node.catalog().archive.is_due(table, node.environment().clock.wall_ms()) {
+        if is_backup_due(&node.catalog(), table, node.environment().clock.wall_ms()) {
+            archive.check_not_leased()?;
             archive.check().await?;
             let number = node.environment().random.next_u64() as u32;
             archive.change(ArchiveChange::ScheduledBackup { table: table.clone(), number }).await?;

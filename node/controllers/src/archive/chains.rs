@@ -46,7 +46,7 @@ struct Needs<'a> {
 
 impl Chains {
     fn needs<'a>(&self, catalog: &'a Catalog) -> Needs<'a> {
-        let now_ms = self.0.age.now_ms();
+        let now_ms = self.0.retention_ms(catalog);
         let unfinished = catalog.archive.backups.values().filter(|backup| backup.state == BackupState::Creating);
         let awaited = unfinished.map(|backup| backup.chain).collect();
         Needs { catalog, now_ms, needed: needed_chains(catalog, now_ms), awaited }
@@ -78,7 +78,8 @@ impl Chains {
 
     /// Does a step, and returns what the catalog is to be told of it.
     async fn take(&self, step: Step, chain: &Chain, catalog: &Catalog) -> Result<ChainChange, ArchiveError> {
-        let Shared { archive, age, node, .. } = &*self.0;
+        let Shared { archive, node, .. } = &*self.0;
+        let now_ms = self.0.retention_ms(catalog);
         let (id, folder) = ((chain.table, chain.id), Folder::from(chain));
         Ok(match step {
             Step::Begin => {
@@ -93,7 +94,7 @@ impl Chains {
                 ChainChange::Described { version }
             }
             Step::Renew => ChainChange::Outgrown,
-            Step::End if !chains_read_by_time(catalog, age.now_ms()).contains(&chain.id) => {
+            Step::End if !chains_read_by_time(catalog, now_ms).contains(&chain.id) => {
                 ChainChange::End { until_ms: chain.from_ms }
             }
             Step::End => {
@@ -105,9 +106,9 @@ impl Chains {
                 self.tell_partitions(chain.table, catalog).await?;
                 ChainChange::Released
             }
-            Step::Drop => ChainChange::Drop { now_ms: age.now_ms() },
+            Step::Drop => ChainChange::Drop { now_ms },
             Step::Delete => {
-                archive.check().await?;
+                archive.check_writable().await?;
                 // Manifests first, so that none ever names a file that is gone.
                 archive.store.delete_all(&folder.manifests()).await?;
                 archive.store.delete_all(&folder.data()).await?;
@@ -144,7 +145,7 @@ impl Chains {
             backup: None,
             parts: parts.collect(),
         };
-        archive.check().await?;
+        archive.check_writable().await?;
         archive.store.write_manifest(&manifest.folder().manifest(None), &manifest).await?;
         Ok(table.version)
     }

@@ -46,6 +46,10 @@ impl Collector for Lateness {
             let late = ConstGauge::new(inventory.late_ms(table, now_ms) as f64 / 1_000.0);
             late.encode(family.encode_family(&[("table", table.as_str())])?)?;
         }
-        Ok(())
+        let catalog = node.catalog();
+        let skewed = catalog.archive_clocks.skews.values().filter(|skews| skews.iter().any(|skew| skew.is_open));
+        let help = "Tables whose timestamps are ahead of the clock, so that recent times cannot be restored";
+        let gauge = ConstGauge::new(skewed.count() as i64);
+        gauge.encode(encoder.encode_descriptor("skewed_tables", help, None, MetricType::Gauge)?)
     }
 }

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //! stator-archive.json                                      whose archive it is
+//! stator-lease.json                                        which processes may write
 //! manifests/TABLE/CHAIN/chain.json                         written when the copy is whole
 //! manifests/TABLE/CHAIN/backup-ID.json                     written when a listing has shown all of its files
 //! data/TABLE/CHAIN/PARTITION/copy-SHA256
 //! data/TABLE/CHAIN/PARTITION/log-AFTER-UP_TO-SETTLED-SHA256
 //! data/TABLE/CHAIN/forked-MS                               empty: behind that time the segments may be of two histories
+//! data/TABLE/CHAIN/skew-FROM-UNTIL                         empty: changes between these times have wrong times
 //! ```
 //!
 //! No file lists the segments of a chain that goes on: their names say what they have.
@@ -20,6 +22,7 @@ use stator_catalog::{
 use stator_changelog::SequenceNumber;
 
 pub const CLAIM: &str = "stator-archive.json";
+pub const LEASE: &str = "stator-lease.json";
 /// What the keys of all manifests begin with.
 pub const MANIFESTS: &str = "manifests/";
 
@@ -56,6 +59,11 @@ impl Folder {
     /// The key of the mark of a fork, without its time.
     pub fn forked(&self) -> String {
         format!("{}forked-", self.data())
+    }
+
+    /// The key of the marker of a clock skew, without its times.
+    pub fn skew(&self) -> String {
+        format!("{}skew-", self.data())
     }
 
     /// The key of a file of a partition's copy, without the hash.

@@ -7,6 +7,7 @@
 mod backup;
 mod chain;
 mod change;
+mod clocks;
 mod restore;
 mod schedule;
 #[cfg(test)]
@@ -16,8 +17,11 @@ pub use backup::{BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, Mom
 pub use chain::{Chain, ChainChange, ChainId, ChainState, WrappedKey};
 pub use change::{ArchiveChange, ArchiveRefusal};
 pub(crate) use change::{go_on, recovered};
+pub use clocks::{
+    ClockChange, Clocks, JUMP_TOLERANCE_MS, RetentionClock, SKEW_TOLERANCE_MS, Skew, chain_begun_by, is_new_skew,
+};
 pub use restore::{RESTORES_MAX, Restore, RestoreChange, RestoreProgress, RestoreSource, restored_spec};
-pub use schedule::Schedule;
+pub use schedule::{Schedule, is_backup_due};
 
 use crate::{Catalog, JobId};
 use serde::{Deserialize, Serialize};
@@ -30,6 +34,8 @@ use std::{
 pub const DAY_MS: u64 = 86_400_000;
 /// The longest recovery period, and for how long the backup of a deleted table is kept. Source: AWS API reference.
 pub const RECOVERY_DAYS_MAX: u8 = 35;
+/// The first cluster format with the lease, the protection from wrong clocks, and policies that outlive their tables.
+pub const SAFEGUARDS_FORMAT: u32 = 5;
 
 /// The times to which a table can be restored, in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

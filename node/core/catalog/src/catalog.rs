@@ -104,6 +104,9 @@ pub struct Catalog {
     pub(crate) recoveries: Vec<crate::Recovery>,
     /// Backups, point-in-time recovery and restores.
     pub archive: Arc<crate::archive::Inventory>,
+    pub archive_clocks: crate::archive::Clocks,
+    /// The random id of each node's running process. The archive's lease lists the ids that may write.
+    pub archive_sessions: BTreeMap<NodeId, u64>,
     /// Tables that wait for the items of a restore or an import.
     pub(crate) loading: BTreeSet<TableId>,
     pub exports: crate::export::Exports,

@@ -218,6 +218,7 @@ impl Change {
         match self {
             Change::Accelerator(AcceleratorChange::ClearAttributeLists(_)) => 5,
             Change::Accelerator(_) => 2,
+            Change::Archive(change) if change.is_safeguard() => crate::archive::SAFEGUARDS_FORMAT,
             Change::Archive(_)
             | Change::Export(_)
             | Change::Import(_)

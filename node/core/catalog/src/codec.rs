@@ -121,6 +121,8 @@ sections! {
     19 Exports { exports: crate::export::Exports },
     20 Imports { imports: crate::import::Jobs<crate::import::TableParameters> },
     21 BulkOperations { bulk_operations: crate::import::Jobs<crate::import::bulk::BulkSettings> },
+    24 ArchiveClocks { archive_clocks: crate::archive::Clocks },
+    25 ArchiveSessions { archive_sessions: BTreeMap<NodeId, u64> },
     26 LatestDescriptions { latest_descriptions: BTreeMap<crate::FunctionId, String> },
 }
 
@@ -144,6 +146,8 @@ first_version!(
     Leaving => "catalog's leaving nodes",
     Recoveries => "catalog's recoveries",
     Archive => "catalog's archive",
+    ArchiveClocks => "catalog's clocks of the archive",
+    ArchiveSessions => "catalog's sessions of the archive",
     Exports => "catalog's exports",
     Imports => "catalog's imports",
     BulkOperations => "catalog's bulk operations",

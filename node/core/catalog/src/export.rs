@@ -265,6 +265,10 @@ fn chains(
 ) -> Result<Vec<(ChainId, u64)>, ExportRefusal> {
     let earliest_ms = catalog.archive.earliest_ms(table.id, now_ms);
     let earliest_ms = earliest_ms.ok_or_else(|| ExportRefusal::NoRecovery(table.name.clone()))?;
+    let named_ms = request.time_ms.into_iter().chain(request.incremental.map(|incremental| incremental.from_ms));
+    if let Some(skew) = named_ms.filter_map(|at_ms| catalog.archive_clocks.skew_at(table.id, at_ms)).next() {
+        return Err(ExportRefusal::ClockSkew { from_ms: skew.from_ms, until_ms: skew.until_ms });
+    }
     let is_in_future = request.time_ms.is_some_and(|time_ms| time_ms > now_ms);
     let found = match request.incremental.map(|incremental| incremental.from_ms) {
         None if is_in_future || time_ms < earliest_ms => None,
@@ -327,6 +331,8 @@ pub enum ExportRefusal {
     BeforeWindow { earliest_ms: u64 },
     #[error("the period ends in the future")]
     InFuture { now_ms: u64 },
+    #[error("a clock was wrong at that time")]
+    ClockSkew { from_ms: u64, until_ms: u64 },
 }
 
 /// All exports that are remembered.

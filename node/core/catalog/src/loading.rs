@@ -1,6 +1,9 @@
 //! Tables that stay CREATING until a restore or an import has written their items.
 
-use crate::{Catalog, CatalogRefusal, Outcome, Stamp, TableDescription, TableSpec, step};
+use crate::{
+    Accelerated, BillingSpec, Catalog, CatalogRefusal, ON_DEMAND_WARM, Outcome, Stamp, TableDescription, TableSpec,
+    placement::partitions_of_new_table, step,
+};
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, TableId};
 use std::sync::Arc;
@@ -12,6 +15,19 @@ pub struct NewTable {
     pub partitions: Option<u64>,
     pub tables_max: Option<u64>,
     pub avoid: Vec<NodeId>,
+}
+
+impl NewTable {
+    /// The value of `partitions` to send, given the node's setting. A restore asks for as many partitions as its source
+    /// had. That is a minimum, so a table from a single node still gets more in a larger cluster.
+    pub fn partitions_in(&self, catalog: &Catalog, setting: Option<u64>) -> Option<u64> {
+        let warm = match self.spec.billing {
+            BillingSpec::OnDemand { .. } => ON_DEMAND_WARM,
+            BillingSpec::Provisioned { throughput } => throughput,
+        };
+        let usual = partitions_of_new_table(warm, Accelerated(catalog).storing_nodes().count(), setting);
+        self.partitions.filter(|least| *least > usual).or(setting)
+    }
 }
 
 impl From<TableSpec> for NewTable {

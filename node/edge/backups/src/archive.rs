@@ -1,12 +1,12 @@
 //! A node's way to the archive of its cluster: it cuts tables, and finds the files of a moment.
 
-use crate::{ArchiveError, Point, Settings, Store, metrics::Metrics};
+use crate::{ArchiveError, Point, Settings, Store, lease::LeaseObserver, metrics::Metrics};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_archive::{Folder, Keyring};
 use stator_catalog::{
     Outcome,
-    archive::{ArchiveChange, Chain, ChainChange, ChainId, Moment},
+    archive::{ArchiveChange, Chain, ChainChange, ChainId, Moment, SAFEGUARDS_FORMAT},
 };
 use stator_cluster::{Deadline, Door, Node, Tables};
 use stator_environment::{Buckets, Environment, ObjectError, Objects};
@@ -52,6 +52,9 @@ pub struct Archive {
     pub(crate) environment: Environment,
     pub(crate) door: Arc<dyn Door>,
     pub(crate) tables: Arc<dyn Tables>,
+    /// The random id by which the lease lists this process.
+    pub(crate) session: u64,
+    pub(crate) lease: Mutex<LeaseObserver>,
     /// The last failure, and when it was on the elapsed clock.
     failure: Mutex<Option<(ArchiveError, Duration)>>,
 }
@@ -63,7 +66,20 @@ impl Archive {
         let store =
             Store { metrics: Metrics::new(registry), ..Store::new(objects, Arc::new(keys), environment.clone()) };
         let (door, tables, failure) = (node.door(), node.clone(), Mutex::default());
-        Arc::new(Archive { store, buckets, settings, is_default, others, environment, door, tables, failure })
+        let (session, lease) = (environment.random.next_u64(), Mutex::default());
+        Arc::new(Archive {
+            store,
+            buckets,
+            settings,
+            is_default,
+            others,
+            environment,
+            door,
+            tables,
+            session,
+            lease,
+            failure,
+        })
     }
 
     /// The store at another place, with this node's keys; `None`: the cluster's own.
@@ -212,7 +228,10 @@ impl Archive {
         {
             // The whole archive may be away for a moment, like a folder that is not mounted.
             self.check().await?;
-            self.change_chain(chain, ChainChange::Break { reason: error.to_string() }).await?;
+            let reason = error.to_string();
+            let is_known = self.tables.catalog().format() >= SAFEGUARDS_FORMAT;
+            let change = if is_known { ChainChange::Damaged { reason } } else { ChainChange::Break { reason } };
+            self.change_chain(chain, change).await?;
         }
         outcome
     }

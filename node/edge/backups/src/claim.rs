@@ -19,7 +19,7 @@ struct Claim {
 }
 
 impl Archive {
-    /// Proves that the store answers and is the cluster's. Called before whatever is written, or is taken for missing.
+    /// Proves that the store answers and is the cluster's. Called before a file is taken for missing.
     pub async fn check(&self) -> Result<(), ArchiveError> {
         let catalog = self.tables.catalog();
         if self.is_default && Accelerated(&catalog).storing_nodes().count() > 1 {

@@ -21,6 +21,15 @@ pub enum ArchiveError {
          its files; if it is lost, delete all backups with `stator backup delete` and disable point-in-time recovery"
     )]
     Another { location: String },
+    #[error(
+        "another cluster with the same identity holds the lease on {location}, so this one writes and deletes nothing \
+         there. One of the two runs on a copy of the other's data directories: stop the copy, or give it its own \
+         identity"
+    )]
+    Leased { location: String },
+    /// A time between these two, in milliseconds since 1970, cannot be restored exactly.
+    #[error("a clock was wrong at that time")]
+    ClockSkew { from_ms: u64, until_ms: u64 },
     #[error("the archive fails: {0}")]
     Store(#[from] ObjectError),
     #[error("{key} cannot be read: {error}")]
@@ -50,6 +59,12 @@ impl ArchiveError {
 
     /// Whether the operator has to look at the archive, rather than at the cluster.
     pub fn is_of_archive(&self) -> bool {
-        !matches!(self, ArchiveError::NotYet(_) | ArchiveError::Partition(_) | ArchiveError::Catalog(_))
+        !matches!(
+            self,
+            ArchiveError::NotYet(_)
+                | ArchiveError::Partition(_)
+                | ArchiveError::Catalog(_)
+                | ArchiveError::ClockSkew { .. }
+        )
     }
 }

@@ -3,7 +3,7 @@
 use crate::{ArchiveError, Store, store::ChainKey};
 use bytes::Bytes;
 use stator_archive::{Fold, Folding, ItemChange, Manifest, Merge, Part, Row, Step, decode_changes, decode_rows};
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Bytes of the items that are given at once.
 const BATCH_BYTES: usize = 1 << 20;
@@ -38,6 +38,28 @@ impl Point {
     pub fn items(&self, part: usize, after: Bytes, fold_bytes_max: usize) -> Items {
         let next_file = after.is_empty().then_some(0);
         Items { point: self.clone(), part, merge: Merge::new(after.clone()), after, next_file, fold_bytes_max }
+    }
+
+    /// Removes the keys of items that have a change later than `after_ms`. Reads only as many segments as that takes.
+    pub(crate) async fn remove_changed<T>(
+        &self,
+        keys: &mut BTreeMap<Bytes, T>,
+        after_ms: u64,
+    ) -> Result<(), ArchiveError> {
+        let folder = self.manifest.folder();
+        for (number, part) in self.manifest.parts.iter().enumerate() {
+            for segment in part.segments.iter().rev() {
+                if !keys.keys().any(|key| self.part_of(key) == number) {
+                    break;
+                }
+                for change in self.store.changes((&folder, part.partition), segment, &self.key).await? {
+                    if change.at_ms > after_ms {
+                        keys.remove(&change.key);
+                    }
+                }
+            }
+        }
+        Ok(())
     }
 
     fn part(&self, number: usize) -> Result<&Part, ArchiveError> {

@@ -1,9 +1,11 @@
 //! What clients and operators ask of the archive. Each returns when the request is recorded; controllers do the rest.
 
 use crate::{Archive, ArchiveError};
+use stator_archive::Folder;
 use stator_catalog::{
     Catalog, CatalogRefusal, Outcome, TableDescription, TableSpec,
     archive::{ArchiveChange, ArchiveRefusal, Backup, BackupState, Restore, RestoreChange, RestoreSource, Window},
+    loading::NewTable,
 };
 use stator_cluster::ChangeError;
 use stator_item::TableId;
@@ -18,6 +20,7 @@ impl Archive {
     /// cut in time, as a partition has no leader, its moment is a later one.
     pub async fn create_backup(&self, table: &str, name: &str) -> Result<Arc<Backup>, ArchiveError> {
         self.check_encryption()?;
+        self.check_not_leased()?;
         self.check().await?;
         let (table, name, number) = (table.to_owned(), name.to_owned(), self.environment.random.next_u64() as u32);
         let Outcome::Job(id) = self.change(ArchiveChange::CreateBackup { table, name, number }).await? else {
@@ -32,6 +35,7 @@ impl Archive {
     pub async fn set_recovery(&self, table: &TableDescription, days: Option<u8>) -> Result<(), ArchiveError> {
         if days.is_some() {
             self.check_encryption()?;
+            self.check_not_leased()?;
             self.check().await?;
         } else if !self.tables.newest(self.deadline()).await.archive.recovery_days.contains_key(&table.id) {
             // Declarative clients say this of every table, also to clusters whose format has no archive yet.
@@ -45,30 +49,52 @@ impl Archive {
 
     /// `None`: point-in-time recovery is off, or has not begun yet. Wakes the table's partitions.
     pub async fn window(&self, table: TableId) -> Option<Window> {
-        let inventory = self.tables.newest(self.deadline()).await.archive.clone();
-        let now_ms = self.environment.clock.wall_ms();
+        let catalog = self.tables.newest(self.deadline()).await;
+        let (inventory, now_ms) = (&catalog.archive, self.environment.clock.wall_ms());
         let (days, earliest_ms) = (*inventory.recovery_days.get(&table)?, inventory.earliest_ms(table, now_ms)?);
         // Nothing is promised of a table whose first copy is not whole, or of partitions that do not answer.
         let is_copied = inventory.chain_at(table, earliest_ms).is_some_and(|chain| chain.is_copied());
         let statuses = if is_copied { self.ask_all(table, &ShowArchive).await.ok() } else { None };
         let stored_ms = statuses.map(|all| all.iter().filter_map(|status| status.stored_ms).fold(now_ms, u64::min));
-        Some(Window { days, earliest_ms, latest_ms: stored_ms.unwrap_or(0).max(earliest_ms) })
+        let stored_ms = stored_ms.unwrap_or(0);
+        let latest_ms = catalog.archive_clocks.skew_at(table, stored_ms).map_or(stored_ms, |skew| skew.from_ms);
+        Some(Window { days, earliest_ms, latest_ms: latest_ms.max(earliest_ms) })
     }
 
     /// RestoreTableFromBackup.
     pub async fn restore_backup(&self, backup: &Backup, spec: TableSpec) -> Result<Begun, ArchiveError> {
         self.check().await?;
         let at_ms = backup.moment.map_or(backup.id.created_ms, |moment| moment.at_ms);
-        self.restore((RestoreSource::Backup(backup.id), &backup.table.name), at_ms, spec).await
+        let partitions = match self.partitions_of(backup.table.id) {
+            0 => self.partitions_in_manifest(backup).await?,
+            partitions => partitions,
+        };
+        self.restore((RestoreSource::Backup(backup.id), &backup.table.name), at_ms, (spec, partitions)).await
+    }
+
+    /// 0 if the table is gone.
+    fn partitions_of(&self, table: TableId) -> usize {
+        self.tables.catalog().routing().partitions(table).count()
+    }
+
+    /// 0 if the manifest is missing or damaged. The restore then reports that.
+    async fn partitions_in_manifest(&self, backup: &Backup) -> Result<usize, ArchiveError> {
+        let key = Folder::new(&backup.table.name, backup.chain).manifest(Some(backup.id));
+        match self.store.manifest(&key).await {
+            Err(error) if error.is_lasting() => Ok(0),
+            manifest => Ok(manifest?.parts.len()),
+        }
     }
 
     /// RestoreTableToPointInTime, to a time within the window or else to now, with every write that was acknowledged.
+    /// The caller checks a time with [`ClockSkews::check_time`](crate::ClockSkews::check_time) first.
     pub async fn restore_to(
         &self,
         source: &TableDescription,
         at_ms: Option<u64>,
         spec: TableSpec,
     ) -> Result<Begun, ArchiveError> {
+        self.check_not_leased()?;
         self.check().await?;
         let is_of_now = at_ms.is_none();
         let at_ms = match at_ms {
@@ -87,15 +113,16 @@ impl Archive {
     async fn restore_at(&self, source: &TableDescription, at_ms: u64, spec: TableSpec) -> Result<Begun, ArchiveError> {
         let chain = self.tables.catalog().archive.chain_at(source.id, at_ms).map(|chain| chain.id);
         let chain = chain.ok_or_else(|| refused(ArchiveRefusal::OutsideOfWindow))?;
-        self.restore((RestoreSource::Chain(source.id, chain), &source.name), at_ms, spec).await
+        let partitions = self.partitions_of(source.id);
+        self.restore((RestoreSource::Chain(source.id, chain), &source.name), at_ms, (spec, partitions)).await
     }
 
-    /// Begins a restore from a source and its table's name.
+    /// Begins a restore from a source and its table's name. The new table gets at least `partitions` partitions.
     pub async fn restore(
         &self,
         (source, source_table_name): (RestoreSource, &str),
         at_ms: u64,
-        spec: TableSpec,
+        (spec, partitions): (TableSpec, usize),
     ) -> Result<Begun, ArchiveError> {
         let restore = Restore {
             table_name: spec.name.clone(),
@@ -106,7 +133,8 @@ impl Archive {
             progress: Default::default(),
             failure: None,
         };
-        let begin = RestoreChange::Begin { table: Box::new(spec.into()), restore: Box::new(restore.clone()) };
+        let table = NewTable { partitions: Some(partitions as u64), ..spec.into() };
+        let begin = RestoreChange::Begin { table: Box::new(table), restore: Box::new(restore.clone()) };
         match self.change(ArchiveChange::Restore(begin)).await? {
             Outcome::Table(table) => Ok((table, restore)),
             _ => Err(ChangeError::DeadlinePassed.into()),

@@ -12,14 +12,19 @@ pub struct Settings {
     pub fold_bytes_max: usize,
     /// A partition keeps so many bytes of changes that a chain has not stored. Beyond that the chain breaks, and writes go on.
     pub unstored_bytes_max: u64,
-    /// Point-in-time recovery begins a new chain when a partition's segments are larger than its items, and than this.
+    /// Point-in-time recovery begins a new chain when a table's segments are larger than its items, and one
+    /// partition's are larger than this,
     pub chain_bytes_least: u64,
+    /// but not before the chain has this age.
+    pub chain_age_least: Duration,
     /// It does so, too, when a partition has so many segments,
     pub chain_segments_max: u64,
     /// or stores one in a chain of this age.
     pub chain_age_max: Duration,
     /// For how long files stay that nothing needs any more.
     pub dropped_kept_for: Duration,
+    /// The longest uptime for which a jump of the clock must last before backups and chains expire by the new time.
+    pub clock_jump_wait_max: Duration,
     /// A restore, export or import that gets no further for so long has failed.
     pub stalled_max: Duration,
 }
@@ -32,9 +37,11 @@ impl Default for Settings {
             fold_bytes_max: 64 << 20,
             unstored_bytes_max: 1 << 30,
             chain_bytes_least: 64 << 20,
+            chain_age_least: Duration::from_secs(3_600),
             chain_segments_max: 5_000,
             chain_age_max: Duration::from_secs(24 * 3_600),
             dropped_kept_for: Duration::from_secs(3_600),
+            clock_jump_wait_max: Duration::from_secs(24 * 3_600),
             stalled_max: Duration::from_secs(3_600),
         }
     }

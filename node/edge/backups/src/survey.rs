@@ -90,7 +90,10 @@ impl Store {
             damage = found.gap.clone().or(damage);
             let is_better = match wanted {
                 Wanted::At(at_ms) => (found.from_ms..=found.until_ms).contains(at_ms),
-                Wanted::Latest | Wanted::Backup(_) => best.as_ref().is_none_or(|best| best.until_ms <= found.until_ms),
+                // An earlier table of that name has later times if a clock was ahead, but it never has a higher id.
+                Wanted::Latest | Wanted::Backup(_) => best.as_ref().is_none_or(|best| {
+                    (best.manifest.table.id, best.until_ms) <= (found.manifest.table.id, found.until_ms)
+                }),
             };
             best = if is_better { Some(found) } else { best };
         }

@@ -122,7 +122,8 @@ impl Node {
             }
             mut other => {
                 if let Some(new) = other.new_table() {
-                    (new.partitions, new.tables_max) = (partitions_of_new, self.host.settings.tables_max);
+                    new.partitions = new.partitions_in(&self.catalog(), partitions_of_new);
+                    new.tables_max = self.host.settings.tables_max;
                     new.avoid = avoid_dead(Vec::new());
                 }
                 other

@@ -55,6 +55,9 @@ fn refusal(handler: &OperationHandler<'_>, error: ArchiveError, backup_arn: &str
         ArchiveError::Catalog(ChangeError::Refused(refusal)) => refusal.into(),
         // The change may still be made, so the client must not take this for a refusal.
         ArchiveError::Catalog(ChangeError::DeadlinePassed) => ApiError::internal(),
+        ArchiveError::ClockSkew { from_ms, until_ms } => {
+            BackupError::InvalidRestoreTime(BackupError::skew_text(from_ms, until_ms)).into()
+        }
         ArchiveError::Partition(_) | ArchiveError::NotYet(_) => ApiError::unavailable(),
         of_archive => {
             BackupError::ContinuousBackupsUnavailable(format!("Backups are unavailable: {of_archive}")).into()

@@ -126,6 +126,13 @@ impl Rights<'_> {
         self.check_policy(&catalog, policy, action, &resource)
     }
 
+    /// Refuses an action on a backup that the policy of its table denies, also after the table was deleted.
+    pub(crate) fn check_backup(&self, action: &str, table: &TableDescription) -> Result<(), ApiError> {
+        let catalog = self.gateway.tables.catalog();
+        let Some(policy) = catalog.resource_policies().get(table.id, None) else { return Ok(()) };
+        self.check_policy(&catalog, policy, action, &self.gateway.owner()?.table_arn(&table.name))
+    }
+
     /// Refuses administration to functions, and what changes the cluster to all but the root key.
     pub(crate) fn check_administration(&self, name: &str, changes_cluster: bool) -> Result<(), ApiError> {
         let catalog = self.gateway.tables.catalog();

@@ -1,10 +1,13 @@
 //! `stator backup`, `stator restore` and `stator archive`, as the node answers them.
 
+mod clocks;
 pub(super) mod health;
 mod restores;
 
 use super::{Administration, CHANGE_MAX, refused};
+use crate::show;
 use futures::{StreamExt, stream};
+use stator_api::error_table::BackupError;
 use stator_backups::ArchiveError;
 use stator_catalog::{
     Catalog, JobId, TableDescription,
@@ -14,7 +17,7 @@ use stator_partition::archive::{CopyProgress, ShowArchive};
 use stator_proto::backups::{
     self as calls, BackupRequest, BeginDrillRequest, CancelRestoreRequest, CompareDrillRequest, Comparison,
     CreateBackupRequest, DescribeRestoreRequest, Empty, EndDrillRequest, ListBackupsReply, ListBackupsRequest,
-    Progress, Restore, RestoreTableRequest, Schedule, ScheduleBackupsRequest, Window, backup, backups_server,
+    Progress, Restore, RestoreTableRequest, Schedule, ScheduleBackupsRequest, Skew, Window, backup, backups_server,
 };
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
@@ -94,10 +97,7 @@ impl backups_server::Backups for Backups {
             None if before.is_some() => {}
             None => return Err(Status::not_found(format!("the table {table} has no schedule"))),
             Some(1..=SCHEDULED_MAX) => self.0.archive.check().await.map_err(failed)?,
-            Some(_) => {
-                let text = format!("a schedule keeps 1 to {SCHEDULED_MAX} backups: --keep is so many times --every");
-                return Err(Status::invalid_argument(text));
-            }
+            Some(count) => return Err(Status::invalid_argument(schedule_advice(every_ms, keep_ms, count))),
         }
         let every_and_keep_ms = (every_ms > 0).then_some((every_ms, keep_ms));
         self.0.change(ArchiveChange::Schedule { table: table.clone(), every_and_keep_ms }.into()).await?;
@@ -137,7 +137,10 @@ impl Backups {
     async fn window(&self, table: &TableDescription) -> Option<Window> {
         let window = self.0.archive.window(table.id).await?;
         let (earliest_ms, latest_ms) = (window.earliest_ms, window.latest_ms);
-        Some(Window { table: table.name.clone(), days: window.days.into(), earliest_ms, latest_ms })
+        let catalog = self.0.node.catalog();
+        let skews = catalog.archive_clocks.skews_of(table.id).iter().filter(|skew| skew.until_ms > earliest_ms);
+        let skews = skews.map(|skew| Skew { from_ms: skew.from_ms, until_ms: skew.until_ms }).collect();
+        Some(Window { table: table.name.clone(), days: window.days.into(), earliest_ms, latest_ms, skews })
     }
 
     /// How far a backup's copy is. Items are spread evenly over the tokens, so the last key of each partition tells its share.
@@ -158,6 +161,20 @@ impl Backups {
         let bytes_expected = if copied >= 1.0 { (bytes as f64 * all / copied) as u64 } else { 0 };
         Some(Progress { items: copied as u64, bytes, bytes_expected })
     }
+}
+
+/// Why a schedule that would keep `count` backups is refused.
+fn schedule_advice(every_ms: u64, keep_ms: u64, count: u64) -> String {
+    let (every, keep) = (show::duration(every_ms), show::duration(keep_ms));
+    if count == 0 {
+        return format!("--keep ({keep}) must be at least as long as --every ({every})");
+    }
+    format!(
+        "a backup every {every}, each kept for {keep}, makes {} backups, and a schedule may keep at most {}. Raise \
+         --every or lower --keep. To restore any second, enable point-in-time recovery instead",
+        show::count(count),
+        show::count(SCHEDULED_MAX)
+    )
 }
 
 fn shown(catalog: &Catalog, backup: &Backup) -> calls::Backup {
@@ -213,6 +230,10 @@ fn failed(error: ArchiveError) -> Status {
     match &error {
         ArchiveError::Catalog(error) => refused(error),
         ArchiveError::NotYet(_) | ArchiveError::Partition(_) => Status::unavailable(error.to_string()),
+        ArchiveError::ClockSkew { from_ms, until_ms } => Status::out_of_range(format!(
+            "{}. --ignore-clock-skew restores it anyway, possibly without some writes",
+            BackupError::skew_text(*from_ms, *until_ms)
+        )),
         _ => Status::failed_precondition(error.to_string()),
     }
 }

@@ -3,6 +3,8 @@
 use super::Administration;
 use crate::show;
 use futures::{StreamExt, stream::BoxStream};
+use stator_api::error_table::BackupError;
+use stator_backups::ClockSkews;
 use stator_catalog::{
     CatalogRefusal, JobId,
     export::{Export, ExportRefusal, ExportRequest, ExportView, Incremental},
@@ -26,6 +28,7 @@ pub(super) async fn begin(admin: &Administration, request: Begin) -> Result<Begu
              --table-name {name} --point-in-time-recovery-specification PointInTimeRecoveryEnabled=true"
         ))
     })?;
+    ClockSkews(&admin.archive).detect(table.id).await.map_err(|error| Status::unavailable(error.to_string()))?;
     let cut_ms = match time_ms {
         Some(time_ms) => time_ms,
         None => admin.archive.cut_now(table.id).await.map_err(|error| Status::unavailable(error.to_string()))?.at_ms,
@@ -40,6 +43,9 @@ pub(super) async fn begin(admin: &Administration, request: Begin) -> Result<Begu
         Ok(export) => Ok(Begun { export: stator_format::encode(&export, 256).into(), region, account_id }),
         Err(CatalogRefusal::Export(ExportRefusal::PeriodTooShort)) => {
             Err(Status::invalid_argument("--from has to be earlier than --time, or than now"))
+        }
+        Err(CatalogRefusal::Export(ExportRefusal::ClockSkew { from_ms, until_ms })) => {
+            Err(Status::out_of_range(BackupError::skew_text(from_ms, until_ms)))
         }
         Err(refusal) => Err(Status::out_of_range(format!(
             "{refusal}: the archive has the table from {} until now",

@@ -89,8 +89,8 @@ async fn follow(node: &mut Client, id: String) -> Result<(), ServerError> {
                 return Err(ServerError::Administration(format!("the backup has failed: {}", backup.failure)));
             }
             Status::Available => {
-                let (items, at) = (show::count(backup.items), show::moment(backup.at_ms()));
-                meter.line(&format!("the backup is available: {items} items of {}, as of {at}", backup.table));
+                let (items, at) = (show::counted(backup.items, "items"), show::moment(backup.at_ms()));
+                meter.line(&format!("the backup is available: {items} of {}, as of {at}", backup.table));
                 return Ok(());
             }
         }
@@ -136,8 +136,15 @@ fn window(one: &Window) -> String {
         true => "nothing of that is archived yet".to_owned(),
         false => format!("archived until {}", show::date(one.latest_ms)),
     };
-    let (table, from, days) = (&one.table, show::date(from_ms), one.days);
-    format!("{table} can be restored to any time from {from} on, for {days} days; {archived}")
+    let (table, from, days) = (&one.table, show::date(from_ms), show::counted(one.days.into(), "days"));
+    let skews = one.skews.iter().map(|skew| {
+        format!(
+            "\n  except between {} and {}, when a clock was wrong",
+            show::moment(skew.from_ms),
+            show::moment(skew.until_ms)
+        )
+    });
+    format!("{table} can be restored to any time from {from} on, for {days}; {archived}{}", String::from_iter(skews))
 }
 
 fn as_json(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) -> serde_json::Value {
@@ -149,9 +156,13 @@ fn as_json(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) 
             "expires_ms": one.expires_ms, "key_id": some(&one.key_id),
         })
     });
-    let windows = windows.iter().map(
-        |one| json!({ "table": one.table, "days": one.days, "earliest_ms": one.earliest_ms, "latest_ms": one.latest_ms }),
-    );
+    let windows = windows.iter().map(|one| {
+        let skews = one.skews.iter().map(|skew| json!({ "from_ms": skew.from_ms, "until_ms": skew.until_ms }));
+        json!({
+            "table": one.table, "days": one.days, "earliest_ms": one.earliest_ms, "latest_ms": one.latest_ms,
+            "skews": Vec::from_iter(skews),
+        })
+    });
     let schedules = schedules.iter().map(
         |one| json!({ "table": one.table, "every_ms": one.every_ms, "keep_ms": one.keep_ms, "late_ms": one.late_ms }),
     );
@@ -164,7 +175,9 @@ mod tests {
 
     #[test]
     fn a_window_claims_no_second_that_is_not_archived() {
-        let said = |latest_ms| window(&Window { table: "orders".to_owned(), days: 35, earliest_ms: 1_001, latest_ms });
+        let said = |latest_ms| {
+            window(&Window { table: "orders".to_owned(), days: 35, earliest_ms: 1_001, latest_ms, skews: Vec::new() })
+        };
         assert!(said(1_999).ends_with("nothing of that is archived yet"));
         assert!(said(2_000).ends_with(&format!("archived until {}", show::date(2_000))));
     }

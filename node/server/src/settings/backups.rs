@@ -62,7 +62,7 @@ pub enum BackupCommand {
         /// How often: a number and s, m, h or d [default: as before, else 1d]
         #[arg(long, value_name = "TIME", value_parser = period)]
         every: Option<Duration>,
-        /// For how long each backup is kept [default: as before, else 30d]
+        /// For how long each backup is kept: 1 to 1,000 times --every [default: as before, else 30d]
         #[arg(long, value_name = "TIME", value_parser = period)]
         keep: Option<Duration>,
         /// End the schedule; its backups stay until they expire
@@ -82,6 +82,9 @@ pub struct RestoreSettings {
     /// As it was then: 2026-03-01T14:05:00Z, or so long ago as 10m
     #[arg(long, value_name = "TIME", conflicts_with = "backup", value_parser = moment_ms)]
     pub time: Option<u64>,
+    /// Restore a time at which a clock was wrong; the table may lack writes from before that time, or have later ones
+    #[arg(long, requires = "time")]
+    pub ignore_clock_skew: bool,
     /// End as soon as the restore has begun
     #[arg(long)]
     pub no_wait: bool,

@@ -3,6 +3,7 @@
 mod chains;
 pub(super) mod files;
 pub(super) mod keeping;
+pub(super) mod safeguards;
 mod segments;
 mod story;
 

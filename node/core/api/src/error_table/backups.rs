@@ -24,6 +24,17 @@ pub enum BackupError {
     TableInUse(String),
 }
 
+impl BackupError {
+    /// Why a time between these two, in milliseconds since 1970, is refused. DynamoDB has no such case.
+    pub fn skew_text(from_ms: u64, until_ms: u64) -> String {
+        let [from, until] = [from_ms, until_ms].map(date_time::milliseconds);
+        format!(
+            "A clock was wrong, so the table's state between {from}Z and {until}Z cannot be determined exactly. \
+             Choose a time outside of this period, the latest time, or a backup"
+        )
+    }
+}
+
 impl From<BackupError> for ApiError {
     fn from(error: BackupError) -> ApiError {
         ApiError::Backup(error)

@@ -44,6 +44,7 @@ impl From<ExportError> for Wire {
             ExportRefusal::InFuture { now_ms } => {
                 (INVALID_TIME, period("to time cannot be greater than the current time", now_ms))
             }
+            ExportRefusal::ClockSkew { from_ms, until_ms } => (INVALID_TIME, BackupError::skew_text(from_ms, until_ms)),
         };
         Wire::new(400, type_name, text)
     }

@@ -1,11 +1,12 @@
 //! Backups: names for moments of chains.
 
-use super::{ArchiveRefusal, ChainId, DAY_MS, Inventory, RECOVERY_DAYS_MAX, RestoreSource};
+use super::{ArchiveRefusal, ChainId, DAY_MS, Inventory, RECOVERY_DAYS_MAX, RestoreSource, SAFEGUARDS_FORMAT};
 use crate::{CatalogRefusal, JobId, Outcome, Stamp, TableDescription, step::done_if};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Most backups of a cluster: each has a table's description in the catalog, which nodes send each other whole.
+/// The last backups of deleted tables do not count, because clients cannot delete them.
 pub const BACKUPS_MAX: usize = 5_000;
 /// A store that damages whatever it gets is not filled with copies of a deleted table.
 const LAST_BACKUP_ATTEMPTS_MAX: usize = 10;
@@ -109,8 +110,11 @@ impl Inventory {
         id
     }
 
-    pub(super) fn check_backups(&self) -> Result<(), CatalogRefusal> {
-        if self.backups.values().filter(|backup| backup.state != BackupState::Deleted).count() < BACKUPS_MAX {
+    pub(super) fn check_backups(&self, format: u32) -> Result<(), CatalogRefusal> {
+        let counted = self.backups.values().filter(|backup| backup.state != BackupState::Deleted);
+        if counted.filter(|backup| backup.kind != BackupKind::System || format < SAFEGUARDS_FORMAT).count()
+            < BACKUPS_MAX
+        {
             return Ok(());
         }
         let text = format!("Subscriber limit exceeded: There are {BACKUPS_MAX} backups already. Delete some");
@@ -135,6 +139,21 @@ impl Inventory {
             && backup.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
             && !is_last_of_schedule()
             && !self.is_being_restored(backup.id)
+    }
+
+    /// The backup with the newest data among those of tables of that name. Ids are readings of a clock that may have
+    /// been wrong, whereas table ids and the moments of one table only rise.
+    pub fn latest_backup(&self, table: &str, is_wanted: impl Fn(&Backup) -> bool) -> Option<&Arc<Backup>> {
+        let wanted = self.backups.values().filter(|backup| backup.table.name == table && is_wanted(backup));
+        wanted.max_by_key(|backup| (backup.table.id, backup.moment.map_or(u64::MAX, |moment| moment.at_ms)))
+    }
+
+    /// Like [`has_expired`](Inventory::has_expired), but keeps a schedule's newest data, whatever its id.
+    pub fn may_expire(&self, backup: &Backup, now_ms: u64) -> bool {
+        let is_scheduled = |one: &Backup| one.kind == BackupKind::Scheduled && one.state == BackupState::Available;
+        let latest = || self.latest_backup(&backup.table.name, is_scheduled).map(|latest| latest.id);
+        self.has_expired(backup, now_ms)
+            && !(self.schedules.contains_key(&backup.table.name) && latest() == Some(backup.id))
     }
 
     pub(super) fn change_backup(&mut self, id: JobId, change: BackupChange) -> Result<Outcome, ArchiveRefusal> {
@@ -169,10 +188,12 @@ impl Inventory {
 
     /// The backups of a broken chain that are not whole yet will never be. But the last one of a table that is being deleted begins anew:
     /// nobody has written since, and the table's items are the only good copy.
-    pub(super) fn fail_backups(&mut self, chain: ChainId, reason: &str, at: &Stamp) {
+    pub(super) fn fail_backups(&mut self, chain: ChainId, reason: &str, is_damage: bool, at: &Stamp) {
         let unfinished = self.backups_of(chain).filter(|backup| backup.state == BackupState::Creating);
         for mut backup in unfinished.map(|backup| Backup::clone(backup)).collect::<Vec<_>>() {
-            let attempts = self.chains_of(backup.table.id).filter(|chain| chain.id.0 >= backup.id.created_ms).count();
+            let later = self.chains_of(backup.table.id).filter(|chain| chain.id.0 >= backup.id.created_ms);
+            // After a clock was ahead, older chains have later ids, too. `Break` counts them, as format 4 did.
+            let attempts = later.filter(|chain| chain.failure.is_some() || !is_damage).count();
             if backup.kind == BackupKind::System && attempts < LAST_BACKUP_ATTEMPTS_MAX {
                 (backup.chain, backup.moment) = (self.chain_for_backup(&backup.table, at), None);
             } else {

@@ -55,7 +55,7 @@ pub struct Chain {
     pub described: Option<u64>,
     /// It has grown so long that another one should take over.
     pub is_outgrown: bool,
-    /// Why it ended before all changes up to its end were stored.
+    /// Why it lacks changes: it ended before all of them were stored, or its files are damaged.
     pub failure: Option<String>,
     /// The partitions know that they need keep nothing more for it.
     pub is_released: bool,
@@ -113,6 +113,10 @@ pub enum ChainChange {
     Released,
     /// Its files are gone.
     Forget,
+    /// Some of its files are missing or changed. Unlike `Break`, this also applies to a chain that has ended.
+    Damaged {
+        reason: String,
+    },
 }
 
 impl Inventory {
@@ -146,6 +150,7 @@ impl Inventory {
     ) -> Outcome {
         let Some(before) = self.chain(table, id).cloned() else { return Outcome::Unchanged };
         let has_unfinished_backups = self.backups_of(id).any(|backup| backup.state == BackupState::Creating);
+        let is_damage = matches!(change, ChainChange::Damaged { .. });
         let mut chain = Chain::clone(&before);
         match (change, chain.state) {
             (ChainChange::Begun { from_ms, key }, ChainState::Beginning) => {
@@ -158,12 +163,18 @@ impl Inventory {
             {
                 chain.state = ChainState::Ended { until_ms };
             }
-            (ChainChange::Break { reason }, ChainState::Beginning | ChainState::Open) => {
+            (ChainChange::Damaged { reason }, ChainState::Ended { .. }) => {
+                chain.failure.get_or_insert(reason);
+            }
+            (
+                ChainChange::Break { reason } | ChainChange::Damaged { reason },
+                ChainState::Beginning | ChainState::Open,
+            ) => {
                 // Without a copy it has nothing, and leaves no gap behind a chain that goes on.
                 chain.is_continuous &= chain.is_copied();
                 (chain.state, chain.failure) = (ChainState::Ended { until_ms: at.now_ms }, Some(reason.clone()));
                 self.chains.insert((table, id), Arc::new(chain));
-                self.fail_backups(id, &reason, at);
+                self.fail_backups(id, &reason, is_damage, at);
                 return Outcome::Done;
             }
             (ChainChange::Drop { now_ms }, ChainState::Beginning | ChainState::Open | ChainState::Ended { .. })

@@ -1,14 +1,17 @@
 //! Changes of the archive's inventory, and what follows from other changes for it.
 
-use super::{BackupChange, BackupKind, ChainChange, ChainId, Inventory, RestoreChange, Schedule, needed_chains};
+use super::{
+    BackupChange, BackupKind, BackupState, ChainChange, ChainId, ClockChange, Inventory, RestoreChange,
+    SAFEGUARDS_FORMAT, Schedule, clocks, is_backup_due, needed_chains,
+};
 use crate::{
     Catalog, CatalogRefusal, JobId, Outcome, Stamp, TableDescription, TableStatus, global_table::is_being_filled,
     step::done_if,
 };
 use serde::{Deserialize, Serialize};
-use stator_item::TableId;
+use stator_item::{NodeId, TableId};
 use stator_mutants::{Mutant, is};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ArchiveChange {
@@ -38,6 +41,12 @@ pub enum ArchiveChange {
     Chain(TableId, ChainId, ChainChange),
     Backup(JobId, BackupChange),
     Restore(RestoreChange),
+    Clock(ClockChange),
+    /// A node's process asks to be listed in the archive's lease. `id` is random.
+    Session {
+        node: NodeId,
+        id: u64,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
@@ -75,6 +84,16 @@ impl ArchiveChange {
         )
     }
 
+    /// Whether it needs [`SAFEGUARDS_FORMAT`].
+    pub(crate) fn is_safeguard(&self) -> bool {
+        matches!(
+            self,
+            ArchiveChange::Clock(_)
+                | ArchiveChange::Session { .. }
+                | ArchiveChange::Chain(_, _, ChainChange::Damaged { .. })
+        )
+    }
+
     pub(crate) fn make(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         match self {
             ArchiveChange::Claim(claim) => {
@@ -91,8 +110,8 @@ impl ArchiveChange {
             }
             ArchiveChange::CreateBackup { table, name, number } => {
                 let table = serving_table(catalog, &table)?;
-                catalog.archive.check_backups()?;
-                Ok(Outcome::Job(inventory(catalog).add_backup(&table, (name, BackupKind::User), number, at)))
+                catalog.archive.check_backups(catalog.format)?;
+                Ok(Outcome::Job(add_backup(catalog, &table, (name, BackupKind::User), number, at)))
             }
             ArchiveChange::Schedule { table, every_and_keep_ms: None } => {
                 Ok(done_if(inventory(catalog).schedules.remove(&table).is_some()))
@@ -104,29 +123,79 @@ impl ArchiveChange {
                 (schedule.every_ms, schedule.keep_ms) = (every_ms, keep_ms);
                 Ok(Outcome::Done)
             }
-            ArchiveChange::ScheduledBackup { table, .. } if !catalog.archive.is_due(&table, at.now_ms) => {
+            ArchiveChange::ScheduledBackup { table, .. } if !is_backup_due(catalog, &table, at.now_ms) => {
                 Ok(Outcome::Unchanged)
             }
             ArchiveChange::ScheduledBackup { table, number } => {
                 let described = serving_table(catalog, &table)?;
-                catalog.archive.check_backups()?;
-                let inventory = inventory(catalog);
-                inventory.schedules.entry(table).and_modify(|schedule| schedule.last_ms = at.now_ms);
+                catalog.archive.check_backups(catalog.format)?;
+                inventory(catalog).schedules.entry(table).and_modify(|schedule| schedule.last_ms = at.now_ms);
                 let named = ("scheduled".to_owned(), BackupKind::Scheduled);
-                Ok(Outcome::Job(inventory.add_backup(&described, named, number, at)))
+                Ok(Outcome::Job(add_backup(catalog, &described, named, number, at)))
             }
-            ArchiveChange::Chain(table, id, change) => {
-                let is_needed = match change {
-                    ChainChange::End { until_ms } => is_read_after(catalog, id, until_ms),
-                    ChainChange::Drop { now_ms } => needed_chains(catalog, now_ms).contains(&id),
-                    _ => false,
-                };
-                Ok(inventory(catalog).change_chain((table, id), change, is_needed, at))
-            }
+            ArchiveChange::Chain(table, id, change) => Ok(change_chain(catalog, (table, id), change, at)),
             ArchiveChange::Backup(id, change) => Ok(inventory(catalog).change_backup(id, change)?),
             ArchiveChange::Restore(change) => change.make(catalog, at),
+            ArchiveChange::Clock(change) => Ok(change.make(catalog)),
+            ArchiveChange::Session { node, id } => Ok(set_session(catalog, node, id)),
         }
     }
+}
+
+/// The time from which something is retained. A clock that is behind would make it expire early.
+fn retained_from_ms(catalog: &Catalog, now_ms: u64) -> u64 {
+    now_ms.max(catalog.archive_clocks.retention.now_ms)
+}
+
+fn add_backup(
+    catalog: &mut Catalog,
+    table: &TableDescription,
+    named: (String, BackupKind),
+    number: u32,
+    at: &Stamp,
+) -> JobId {
+    let behind_ms = retained_from_ms(catalog, at.now_ms) - at.now_ms;
+    let inventory = inventory(catalog);
+    let id = inventory.add_backup(table, named, number, at);
+    if let Some(backup) = inventory.backups.get_mut(&id).map(Arc::make_mut) {
+        backup.expires_ms = backup.expires_ms.map(|expires_ms| expires_ms.saturating_add(behind_ms));
+    }
+    id
+}
+
+fn change_chain(catalog: &mut Catalog, key @ (_, id): (TableId, ChainId), change: ChainChange, at: &Stamp) -> Outcome {
+    let (is_needed, change) = match change {
+        ChainChange::End { until_ms } => (is_read_after(catalog, id, until_ms), change),
+        ChainChange::Drop { now_ms } => {
+            let is_needed = needed_chains(catalog, now_ms).contains(&id);
+            (is_needed, ChainChange::Drop { now_ms: retained_from_ms(catalog, now_ms) })
+        }
+        _ => (false, change),
+    };
+    let at = Stamp { now_ms: retained_from_ms(catalog, at.now_ms) };
+    inventory(catalog).change_chain(key, change, is_needed, &at)
+}
+
+fn set_session(catalog: &mut Catalog, node: NodeId, id: u64) -> Outcome {
+    let joined: BTreeSet<NodeId> = catalog.joined_nodes().map(|node| node.id).collect();
+    if !joined.contains(&node) || catalog.archive_sessions.insert(node, id) == Some(id) {
+        return Outcome::Unchanged;
+    }
+    catalog.archive_sessions.retain(|node, _| joined.contains(node));
+    Outcome::Done
+}
+
+/// Removes the policy of a deleted table when its last backup is gone. Until then the policy guards the backups.
+fn prune_policies(catalog: &mut Catalog) {
+    let (tables, policies) = (&catalog.tables, &mut catalog.resource_policies.0);
+    if catalog.format < SAFEGUARDS_FORMAT
+        || policies.keys().all(|(table, stream)| stream.is_some() || tables.contains_key(table))
+    {
+        return;
+    }
+    let backups = catalog.archive.backups.values().filter(|backup| backup.state != BackupState::Deleted);
+    let backed_up: BTreeSet<TableId> = backups.map(|backup| backup.table.id).collect();
+    policies.retain(|(table, stream), _| stream.is_some() || tables.contains_key(table) || backed_up.contains(table));
 }
 
 fn inventory(catalog: &mut Catalog) -> &mut Inventory {
@@ -153,14 +222,15 @@ pub(crate) fn go_on(catalog: &mut Catalog, at: &Stamp) {
     let due: Vec<_> =
         tables.filter(|table| table.status == TableStatus::Deleting || !goes_on(table.id)).cloned().collect();
     for table in due {
-        let inventory = inventory(catalog);
         if table.status == TableStatus::Deleting {
-            inventory.add_backup(&table, (format!("{}$DeletedTableBackup", table.name), BackupKind::System), 0, at);
-            inventory.end_recovery(table.id);
+            add_backup(catalog, &table, (format!("{}$DeletedTableBackup", table.name), BackupKind::System), 0, at);
+            inventory(catalog).end_recovery(table.id);
         } else {
-            inventory.add_chain(&table, true, at);
+            inventory(catalog).add_chain(&table, true, at);
         }
     }
+    clocks::prune(catalog);
+    prune_policies(catalog);
 }
 
 /// Whether a restore or an export needs a later moment of the chain. It may have begun while the end was being stored, or by a clock that is ahead.
@@ -177,6 +247,6 @@ pub(crate) fn recovered(catalog: &mut Catalog, at: &Stamp) {
         catalog.archive.chains.iter().filter(|(_, chain)| chain.is_written()).map(|(key, _)| *key).collect();
     for key in written {
         let reason = "the cluster was recovered from a lost majority".to_owned();
-        inventory(catalog).change_chain(key, ChainChange::Break { reason }, true, at);
+        change_chain(catalog, key, ChainChange::Break { reason }, at);
     }
 }

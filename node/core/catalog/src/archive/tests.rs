@@ -3,6 +3,7 @@
 mod backups;
 mod chains;
 mod restores;
+mod safeguards;
 
 use super::*;
 use crate::{

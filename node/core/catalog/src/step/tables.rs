@@ -253,7 +253,10 @@ impl Catalog {
             self.system_table_ids.remove(&table.name);
             self.insights.remove(&id);
             self.accelerations.remove(&id);
-            self.resource_policies.0.remove(&(id, None));
+            // From that format on, the policy stays until the table's backups are gone.
+            if self.format < crate::archive::SAFEGUARDS_FORMAT {
+                self.resource_policies.0.remove(&(id, None));
+            }
             self.on_demand_switches.remove(&id);
             global_tables::left(self, id);
             self.scalable_targets.retain(|dimension, _| dimension.table != id);

@@ -1,7 +1,7 @@
 //! On-demand backups, point-in-time recovery, and restores.
 
 use super::refusal;
-use crate::dynamodb::OperationHandler;
+use crate::{authorization::Rights, dynamodb::OperationHandler};
 use stator_api::{
     ApiError,
     error_table::BackupError,
@@ -11,6 +11,7 @@ use stator_api::{
         table_json::Reply,
     },
 };
+use stator_backups::ClockSkews;
 use stator_catalog::{
     Catalog, TableDescription, TableStatus,
     archive::{ArchiveChange, ArchiveRefusal, Backup, BackupChange, BackupState, Restore},
@@ -91,6 +92,10 @@ pub(super) async fn restore_to_time(handler: &mut OperationHandler<'_>) -> Resul
     let earliest_ms = catalog.archive.earliest_ms(source.id, now_ms);
     let earliest_ms = earliest_ms.ok_or_else(|| BackupError::PointInTimeRecoveryUnavailable(source.name.clone()))?;
     let (at_ms, spec) = (input.moment(earliest_ms, now_ms)?, input.overrides.spec(&source)?);
+    if let Some(at_ms) = at_ms {
+        let checked = ClockSkews(handler.archive()?).check_time(source.id, at_ms).await;
+        checked.map_err(|error| refusal(handler, error, ""))?;
+    }
     let begun = handler.archive()?.restore_to(&source, at_ms, spec).await;
     render_restore(handler, begun.map_err(|error| refusal(handler, error, ""))?)
 }
@@ -120,16 +125,22 @@ async fn source_table(
     }
 }
 
-/// The backup, unless the policy of the table that has its table's name now denies the operation: else a restore would be a way around it.
+/// The backup, unless a policy denies the operation: that of its table, which may be deleted, or that of the table
+/// which has the name now. Otherwise a restore would be a way around the policy.
 async fn named_backup(handler: &OperationHandler<'_>, named: &BackupReference) -> Result<Arc<Backup>, ApiError> {
     handler.check_owner(&named.table)?;
     let catalog = handler.newest_catalog().await;
     handler.authorize(handler.operation.on(&named.table))?;
-    match named.find(&catalog) {
-        Ok(backup) => Ok(backup),
+    let backup = match named.find(&catalog) {
+        Ok(backup) => backup,
         // Only the catalog's leader knows that there is none.
-        Err(_) => named.find(&*handler.gateway.tables.fresh(handler.deadline).await.ok_or_else(ApiError::unavailable)?),
-    }
+        Err(_) => {
+            named.find(&*handler.gateway.tables.fresh(handler.deadline).await.ok_or_else(ApiError::unavailable)?)?
+        }
+    };
+    let rights = Rights { gateway: handler.gateway, call: handler.call };
+    rights.check_backup(handler.operation.name(), &backup.table)?;
+    Ok(backup)
 }
 
 fn render_restore(handler: &mut OperationHandler<'_>, begun: (Arc<TableDescription>, Restore)) -> Result<(), ApiError> {

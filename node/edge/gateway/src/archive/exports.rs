@@ -6,6 +6,7 @@ use stator_api::{
     ApiError,
     operation::exports::{DescribeExport, ExportTable, ListExports, render_export},
 };
+use stator_backups::ClockSkews;
 use stator_catalog::Outcome;
 
 pub(super) async fn start(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
@@ -17,6 +18,8 @@ pub(super) async fn start(handler: &mut OperationHandler<'_>) -> Result<(), ApiE
         know_recovery(handler, &table).await?;
         if let Some(earliest_ms) = handler.gateway.tables.catalog().archive.earliest_ms(table.id, cut_ms) {
             input.fit_into_window(earliest_ms);
+            let detected = ClockSkews(handler.archive()?).detect(table.id).await;
+            detected.map_err(|error| refusal(handler, error, ""))?;
         }
         if input.is_of_now() && handler.newest_catalog().await.archive.recovery_days.contains_key(&table.id) {
             let cut = handler.archive()?.cut_now(table.id).await;

@@ -63,6 +63,7 @@ pub async fn warnings(admin: &Administration, catalog: &Catalog) -> Vec<String> 
             )
         }));
     }
+    warnings.extend(super::clocks::warnings(catalog, now_ms));
     warnings
 }
 

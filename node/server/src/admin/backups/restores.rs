@@ -2,12 +2,13 @@
 
 use super::{Backups, CANCELLED, backup_named, checked, failed, health};
 use crate::{admin::CHANGE_MAX, show};
-use stator_backups::Wanted;
+use stator_backups::{ClockSkews, Wanted};
 use stator_catalog::{
-    Catalog, Change, TableDescription, TableStatus,
+    Catalog, Change, TableDescription, TableSpec, TableStatus,
     archive::{ArchiveChange, Backup, BackupState, Restore, RestoreChange, RestoreSource, restored_spec},
 };
 use stator_item::TableId;
+use stator_partition::archive::ShowArchive;
 use stator_proto::backups::{
     self as calls, BeginDrillRequest, CompareDrillRequest, Comparison, Progress, RestoreTableRequest,
     restore_table_request::Moment,
@@ -16,6 +17,9 @@ use std::{sync::Arc, time::Duration};
 use tonic::Status;
 
 const DRILL_SUFFIX: &str = ".stator-drill";
+/// The policy of a drill's table. Clients have no use for it, and must not read there what the source denies them.
+const DRILL_POLICY: &str =
+    r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny","Principal":"*","Action":"dynamodb:*","Resource":"*"}]}"#;
 const COMPARE_FOR: Duration = Duration::from_secs(1);
 
 /// What the cluster restores a table from.
@@ -23,6 +27,15 @@ enum Source {
     Backup(Arc<Backup>),
     /// Point-in-time recovery; without a time, now.
     Window(Arc<TableDescription>, Option<u64>),
+}
+
+impl Source {
+    fn table(&self) -> &TableDescription {
+        match self {
+            Source::Backup(backup) => &backup.table,
+            Source::Window(table, _) => table,
+        }
+    }
 }
 
 impl Backups {
@@ -49,14 +62,25 @@ impl Backups {
                 .ok_or_else(exists);
         }
         let Some(location) = request.archive else {
-            return self.begin(self.source(&catalog, table, &wanted)?, target).await;
+            let source = self.source(&catalog, table, &wanted)?;
+            if let (Source::Window(table, Some(at_ms)), false) = (&source, request.ignore_clock_skew) {
+                ClockSkews(&self.0.archive).check_time(table.id, *at_ms).await.map_err(failed)?;
+            }
+            let is_of_earlier = |backup: &Backup| backup.is_kept() && backup.table.id < source.table().id;
+            let earlier = catalog.archive.latest_backup(table, is_of_earlier).filter(|_| wanted == Wanted::Latest);
+            let deleted_table_backup = earlier.map(|backup| backup.id.to_string());
+            let spec = restored_spec(source.table(), target);
+            return Ok(calls::Restore { deleted_table_backup, ..self.begin(source, spec).await? });
         };
         let store = self.0.archive.store_at(Some(&location)).map_err(failed)?;
         let (found, at_ms) = store.find(table, &wanted).await.map_err(failed)?;
         store.chain_key(found.manifest.key.as_ref(), &found.key).map_err(failed)?;
-        let spec = restored_spec(&found.manifest.table, target);
+        if matches!(wanted, Wanted::At(_)) && !request.ignore_clock_skew {
+            store.check_time(&found.manifest.folder(), at_ms).await.map_err(failed)?;
+        }
+        let new = (restored_spec(&found.manifest.table, target), found.manifest.parts.len());
         let source = RestoreSource::Manifest { location: Some(location), key: found.key };
-        let (made, restore) = self.0.archive.restore((source, table), at_ms, spec).await.map_err(failed)?;
+        let (made, restore) = self.0.archive.restore((source, table), at_ms, new).await.map_err(failed)?;
         Ok(shown(made.id, &restore))
     }
 
@@ -83,10 +107,9 @@ impl Backups {
             ))),
             (Wanted::Latest, Some((source, _))) => Ok(Source::Window(source, None)),
             (Wanted::Latest, None) => {
-                let mut kept = catalog.archive.backups.values().filter(|one| one.table.name == table && one.is_kept());
                 let none = format!("{table} has neither point-in-time recovery nor a backup");
                 // Who has just deleted a table does not mean the backup before its last one.
-                match kept.next_back().ok_or_else(|| Status::not_found(none))? {
+                match catalog.archive.latest_backup(table, Backup::is_kept).ok_or_else(|| Status::not_found(none))? {
                     latest if latest.state == BackupState::Available => Ok(Source::Backup(latest.clone())),
                     _ => Err(Status::unavailable(format!(
                         "the latest backup of {table} is being made: wait for it, or name another with --backup"
@@ -96,11 +119,11 @@ impl Backups {
         }
     }
 
-    async fn begin(&self, source: Source, target: &str) -> Result<calls::Restore, Status> {
+    async fn begin(&self, source: Source, spec: TableSpec) -> Result<calls::Restore, Status> {
         let archive = &self.0.archive;
         let begun = match source {
-            Source::Backup(backup) => archive.restore_backup(&backup, restored_spec(&backup.table, target)).await,
-            Source::Window(table, at_ms) => archive.restore_to(&table, at_ms, restored_spec(&table, target)).await,
+            Source::Backup(backup) => archive.restore_backup(&backup, spec).await,
+            Source::Window(table, at_ms) => archive.restore_to(&table, at_ms, spec).await,
         };
         begun.map(|(made, restore)| shown(made.id, &restore)).map_err(failed)
     }
@@ -113,7 +136,13 @@ impl Backups {
             (None, None | Some(TableStatus::Deleting)) => {
                 calls::Restore { failure: "its table was deleted".to_owned(), ..ended }
             }
-            (None, Some(status)) => calls::Restore { is_done: status != TableStatus::Creating, ..ended },
+            (None, Some(TableStatus::Creating)) => ended,
+            (None, Some(_)) => {
+                let statuses = self.0.archive.ask_all(id, &ShowArchive).await.ok();
+                let items = statuses.map(|statuses| statuses.iter().map(|status| status.items).sum());
+                let progress = items.map(|items| Progress { items, ..Progress::default() });
+                calls::Restore { is_done: true, progress, ..ended }
+            }
         }
     }
 
@@ -140,7 +169,8 @@ impl Backups {
             return Err(Status::failed_precondition(text));
         }
         self.delete_drilled(table).await?;
-        self.begin(source, &drilled(table)).await
+        let spec = restored_spec(source.table(), &drilled(table));
+        self.begin(source, TableSpec { resource_policy: Some(DRILL_POLICY.into()), ..spec }).await
     }
 
     pub(super) async fn compare(&self, request: CompareDrillRequest) -> Result<Comparison, Status> {
@@ -152,8 +182,9 @@ impl Backups {
         while let Some(key) = after.take_if(|_| clock.elapsed() < until) {
             after = self.0.archive.compare(tables, at_ms, key, &mut counts).await.map_err(failed)?;
         }
-        let stator_backups::Comparison { equal, written_since, deleted_since, wrong } = counts;
-        Ok(Comparison { equal, written_since, deleted_since, wrong, after })
+        self.0.archive.excuse_late_arrivals(source, at_ms, &mut counts).await.map_err(failed)?;
+        let stator_backups::Comparison { equal, written_since, deleted_since, .. } = counts;
+        Ok(Comparison { equal, written_since, deleted_since, wrong: counts.wrong(), after })
     }
 
     /// Returns when the table of a drill is gone.

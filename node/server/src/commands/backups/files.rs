@@ -122,12 +122,13 @@ pub async fn verify(files: &Files, key_file: Option<PathBuf>) -> Result<(), Serv
     let Reading { progress, not_decrypted, meter, .. } = reading;
     drop(meter);
     end(&faults)?;
-    let (count, files, size) = (manifests.len(), show::count(progress.items), Size(progress.bytes));
-    show::line(&format!(
-        "{count} backups and periods of point-in-time recovery are complete: {files} files with {size} were read"
-    ));
+    let complete = match manifests.len() as u64 {
+        1 => "1 backup or period of point-in-time recovery is complete".to_owned(),
+        count => format!("{} backups and periods of point-in-time recovery are complete", show::count(count)),
+    };
+    show::line(&format!("{complete}: read {} with {}", show::counted(progress.items, "files"), Size(progress.bytes)));
     if not_decrypted > 0 {
-        show::line(&format!("{not_decrypted} of them are encrypted, and no key was tried: give --archive-key-file"));
+        show::line(&format!("no key was tried on {not_decrypted} of them: give --archive-key-file to decrypt them"));
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use stator_proto::backups::{
 
 /// `place`: an archive whose files alone are read; else it is what the cluster knows of its own.
 pub async fn run(place: Option<ArchivePlace>, table: String, settings: RestoreSettings) -> Result<(), ServerError> {
-    let RestoreSettings { to, backup, time, no_wait, cancel, target } = settings;
+    let RestoreSettings { to, backup, time, ignore_clock_skew, no_wait, cancel, target } = settings;
     let mut node = connect(&target).await?;
     let target = to.unwrap_or_else(|| table.clone());
     if cancel {
@@ -23,6 +23,7 @@ pub async fn run(place: Option<ArchivePlace>, table: String, settings: RestoreSe
         show::line(&format!("the restore is cancelled, and {target} is deleted"));
         return Ok(());
     }
+    let is_from_files = place.is_some();
     let request = RestoreTableRequest {
         table: table.clone(),
         target,
@@ -31,14 +32,27 @@ pub async fn run(place: Option<ArchivePlace>, table: String, settings: RestoreSe
             ArchivePlace::Folder(folder) => show::path(&folder),
             ArchivePlace::S3(place) => place.to_string(),
         }),
+        ignore_clock_skew,
     };
     let restore = node.restore_table(request).await.map_err(told)?.into_inner();
     announce(&table, &restore);
     if !no_wait {
-        follow(&mut node, &restore, "`stator status` shows the table, and the same command follows it again").await?;
+        let then = "`stator status` shows the table, and the same command follows it again";
+        let items = follow(&mut node, &restore, then).await?;
+        let with = items.map(|items| format!(" with {}", show::counted(items, "items"))).unwrap_or_default();
         show::line(&format!(
-            "{} is restored. It has no stream, time to live, tags, policy or point-in-time recovery yet",
+            "{} is restored{with}. It has no stream, time to live, tags, policy or point-in-time recovery yet",
             restore.target
+        ));
+        if is_from_files && items == Some(0) {
+            show::line(&format!(
+                "If {table} was deleted and created again, `stator archive list` shows earlier backups"
+            ));
+        }
+    }
+    if let Some(backup) = &restore.deleted_table_backup {
+        show::line(&format!(
+            "An earlier table named {table} was deleted. To restore that one instead, add --backup {backup}"
         ));
     }
     Ok(())
@@ -48,8 +62,8 @@ fn announce(table: &str, restore: &Restore) {
     show::line(&format!("restoring {table} as it was at {} into {}", show::moment(restore.at_ms), restore.target));
 }
 
-/// `then`: what to do if the node is lost.
-async fn follow(node: &mut Client, restore: &Restore, then: &str) -> Result<(), ServerError> {
+/// Returns the number of items in the restored table, if it is known. `then`: what to do if the node is lost.
+async fn follow(node: &mut Client, restore: &Restore, then: &str) -> Result<Option<u64>, ServerError> {
     let mut meter = Meter::default();
     loop {
         let now = node.describe_restore(DescribeRestoreRequest { table_id: restore.table_id }).await;
@@ -58,7 +72,7 @@ async fn follow(node: &mut Client, restore: &Restore, then: &str) -> Result<(), 
             return Err(ServerError::Administration(format!("the restore has failed: {}", now.failure)));
         }
         if now.is_done {
-            return Ok(());
+            return Ok(now.progress.map(|progress| progress.items));
         }
         meter.show_and_wait("items", now.progress, &now.trouble).await;
     }
@@ -73,13 +87,13 @@ pub async fn drill(table: String, backup: Option<String>, target: &Target) -> Re
     let compared = compare(&mut node, &table, &restore).await;
     let ended = node.end_drill(EndDrillRequest { table }).await.map_err(told);
     let [equal, written, deleted, wrong] = compared?;
-    let [equal, written, deleted] = [equal, written, deleted].map(show::count);
-    show::line(&format!("{equal} items are equal; {written} were written and {deleted} deleted since"));
+    let (equal, written, deleted) = (show::counted(equal, "items"), show::count(written), show::count(deleted));
+    show::line(&format!("{equal} equal; {written} written and {deleted} deleted since"));
     if wrong > 0 {
         return Err(ServerError::Administration(format!(
-            "{} items that nobody has written since were restored otherwise, or not at all. Make a new backup, keep this archive, and \
-             report it",
-            show::count(wrong)
+            "the restored table lacks or differs in {} that nobody has written since. Make a new backup, keep this \
+             archive, and report it. For a global table, see docs/backups.md#know-that-it-works first",
+            show::counted(wrong, "items")
         )));
     }
     ended?;
@@ -96,7 +110,7 @@ async fn compare(node: &mut Client, table: &str, restore: &Restore) -> Result<[u
         let more = more.map_err(told)?.into_inner();
         let added = [more.equal, more.written_since, more.deleted_since, more.wrong];
         counts.iter_mut().zip(added).for_each(|(count, added)| *count += added);
-        meter.tell(&format!("{} items are compared", show::count(counts.iter().sum())));
+        meter.tell(&format!("{} compared", show::counted(counts.iter().sum(), "items")));
         after = more.after;
     }
     Ok(counts)

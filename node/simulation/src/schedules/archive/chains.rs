@@ -119,7 +119,8 @@ pub(in crate::schedules) fn restore_at_roll_over(seed: u64) -> Played {
 /// Days pass, with a recovery period of one. A chain stays for as long as the period or a backup needs it, and no longer.
 pub(in crate::schedules) fn retention(seed: u64) -> Played {
     const LATER_MS: u64 = DAY_MS * 3 / 4;
-    tell(seed, Settings { chain_age_max: Duration::from_secs(3_600), ..small() }, async |story| {
+    let (chain_age_max, clock_jump_wait_max) = (Duration::from_secs(3_600), Duration::from_secs(2));
+    tell(seed, Settings { chain_age_max, clock_jump_wait_max, ..small() }, async |story| {
         let specification = json!({"PointInTimeRecoveryEnabled": true, "RecoveryPeriodInDays": 1});
         let body = json!({"TableName": Stage::TABLE, "PointInTimeRecoverySpecification": specification});
         story.stage.ask(HOLDERS[0], Api::UpdateContinuousBackups, body, Duration::from_secs(10)).await;
@@ -130,7 +131,8 @@ pub(in crate::schedules) fn retention(seed: u64) -> Played {
             story.start_all_again(LATER_MS as i64).await?;
             story.write(KEYS / 2).await?;
             held.push(story.items.clone());
-            sleep(Duration::from_secs(5)).await;
+            // The nodes first wait for the lease of their former processes to expire.
+            sleep(Duration::from_secs(12)).await;
             story.comes_to_rest().await?;
         }
         let chains = story.chains();

@@ -90,7 +90,7 @@ pub(in crate::schedules) fn segments(seed: u64) -> Played {
     const CHAIN_BYTES: u64 = 15_000;
     // The segments may have so many bytes by the settings, or as the partitions' items have as many.
     let (chain_bytes_least, item_bytes) = if seed.is_multiple_of(2) { (CHAIN_BYTES, 0) } else { (0, CHAIN_BYTES) };
-    tell(seed, Settings { chain_bytes_least, ..small() }, async |story| {
+    tell(seed, Settings { chain_bytes_least, chain_age_least: Duration::ZERO, ..small() }, async |story| {
         for pk in [true, false].map(|is_beside| story.stage.pk(KEYS as usize, is_beside)) {
             let item = json!({"pk": {"S": pk}, "text": {"S": "x".repeat(item_bytes as usize)}});
             done(story.stage, Api::PutItem, json!({"TableName": Stage::TABLE, "Item": item})).await;
@@ -129,8 +129,11 @@ pub(in crate::schedules) fn segments(seed: u64) -> Played {
             ensure(story.chains().len() == 1 && story.stage.now() < by, || format!("{:?}", files.cursors(story)))?;
             story.write(1).await?;
         }
-        story.write(KEYS).await?;
-        story.until("another chain", |story| story.chains().len() > 1).await
+        while story.chains().len() == 1 {
+            ensure(story.stage.now() < by, || format!("no other chain begins: {:?}", files.cursors(story)))?;
+            story.write(1).await?;
+        }
+        Ok(())
     })
 }
 

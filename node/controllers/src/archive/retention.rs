@@ -1,0 +1,78 @@
+//! Advances the catalog's retention clock, by which backups and chains expire.
+
+use super::Shared;
+use crate::job::Job;
+use stator_backups::ArchiveError;
+use stator_catalog::{
+    Catalog,
+    archive::{ArchiveChange, ClockChange, JUMP_TOLERANCE_MS, RetentionClock, SAFEGUARDS_FORMAT},
+};
+use std::{sync::Arc, time::Duration};
+
+/// Well below the tolerance, so that a restart or a change of leader does not look like a jump of the clock.
+const SAVE_EVERY_MS: u64 = JUMP_TOLERANCE_MS / 3;
+
+impl Shared {
+    /// The retention clock as it is now, and the milliseconds for which this node has known its saved state.
+    fn retention_clock(&self, catalog: &Catalog) -> (RetentionClock, u64) {
+        let (saved, clock) = (catalog.archive_clocks.retention, &self.node.environment().clock);
+        let mut seen = self.retention_seen.lock();
+        let now = clock.elapsed();
+        if seen.0 != saved {
+            *seen = (saved, now);
+        }
+        let uptime_ms = now.saturating_sub(seen.1).as_millis() as u64;
+        let wait_max_ms = self.archive.settings.clock_jump_wait_max.as_millis() as u64;
+        (saved.advanced(clock.wall_ms(), uptime_ms, wait_max_ms), uptime_ms)
+    }
+
+    /// The time, in milliseconds since 1970, up to which backups and chains have expired.
+    pub(super) fn retention_ms(&self, catalog: &Catalog) -> u64 {
+        match catalog.archive_clocks.retention.now_ms {
+            0 => self.age.now_ms(),
+            _ => self.retention_clock(catalog).0.now_ms.min(self.node.environment().clock.wall_ms()),
+        }
+    }
+}
+
+pub(super) struct Retention(pub Arc<Shared>);
+
+impl Retention {
+    /// The state to save, if it is time for that.
+    fn next(&self, catalog: &Catalog) -> Option<RetentionClock> {
+        if catalog.format() < SAFEGUARDS_FORMAT || catalog.archive.chains.is_empty() {
+            return None;
+        }
+        let (saved, (next, uptime_ms)) = (catalog.archive_clocks.retention, self.0.retention_clock(catalog));
+        let is_due = saved.now_ms == 0 || saved.jump_ms.signum() != next.jump_ms.signum() || uptime_ms >= SAVE_EVERY_MS;
+        (is_due && next != saved).then_some(next)
+    }
+}
+
+impl Job for Retention {
+    const NAME: &'static str = "retention";
+    const AT_ONCE: usize = 1;
+    type Id = ();
+    type Error = ArchiveError;
+
+    fn due(&self, catalog: &Catalog) -> Vec<()> {
+        self.next(catalog).map(drop).into_iter().collect()
+    }
+
+    async fn work(&self, (): &()) -> Result<(), ArchiveError> {
+        let catalog = self.0.node.catalog();
+        let (from, Some(to)) = (catalog.archive_clocks.retention, self.next(&catalog)) else { return Ok(()) };
+        self.0.archive.change(ArchiveChange::Clock(ClockChange::Advance { from, to })).await?;
+        if from.jump_ms == 0 && to.jump_ms > 0 {
+            tracing::warn!(
+                jump_seconds = to.jump_ms / 1_000,
+                "the clock jumped forward, or the cluster was down: backups do not expire by the new time yet"
+            );
+        }
+        Ok(())
+    }
+
+    async fn failed(&self, (): &(), error: ArchiveError, _stalled: Duration) {
+        self.0.note(&Self::NAME, &error);
+    }
+}

@@ -1,0 +1,248 @@
+//! The lease that keeps a copy of the cluster from writing or deleting in the archive: `docs/design/archive.md`.
+//!
+//! A copy has the cluster's identity and catalog, so only something in memory can tell the two apart. Each process
+//! draws a random *session* id and registers it in its catalog. The catalog's leader rewrites the lease file with the
+//! sessions of its catalog, and a process writes only while the file lists its session. A leader that is not listed may
+//! replace the file once it has seen it unchanged for the lease's duration. No wall clock is read.
+
+use crate::{Archive, ArchiveError};
+use bytes::Bytes;
+use futures::future::join;
+use serde::{Deserialize, Serialize};
+use stator_archive::layout::LEASE;
+use stator_catalog::{
+    Catalog,
+    archive::{ArchiveChange, SAFEGUARDS_FORMAT},
+};
+use stator_environment::ObjectError;
+use stator_item::NodeId;
+use std::time::Duration;
+
+const LEASE_BYTES_MAX: u64 = 1 << 20;
+/// A lease lasts for this many renewal intervals.
+const INTERVALS: u32 = 4;
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// A process that has seen another cluster renew the lease for this long waits for `CONTESTED_DURATION`, so that it
+/// does not take over while that cluster restarts.
+const CONTESTED_AFTER: Duration = Duration::from_secs(60);
+const CONTESTED_DURATION: Duration = Duration::from_secs(300);
+
+#[derive(Serialize, Deserialize)]
+struct LeaseFile {
+    sessions: Vec<u64>,
+    /// Random, so that each renewal changes the file.
+    renewal: u64,
+    duration_ms: u64,
+}
+
+impl LeaseFile {
+    /// A damaged file lists nobody, and expires like any other.
+    fn decode(stored: &[u8]) -> LeaseFile {
+        let duration_ms = (INTERVALS * INTERVAL_MAX).as_millis() as u64;
+        serde_json::from_slice(stored).unwrap_or(LeaseFile { sessions: Vec::new(), renewal: 0, duration_ms })
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum LeaseState {
+    /// The file lists this process.
+    Held,
+    /// There is no file, or it has expired.
+    Free,
+    /// The file lists other processes. They may be earlier ones of this cluster.
+    #[default]
+    Waiting,
+    /// The file is renewed without this process.
+    HeldByOther,
+}
+
+/// A lease file that does not list this process. Times are on the elapsed clock.
+struct Unlisted {
+    content: Bytes,
+    first_seen: Duration,
+    changed: Duration,
+    /// The file is known to have been the same from then on.
+    unchanged_since: Duration,
+    renewals: u32,
+}
+
+/// Follows the lease file from one read to the next.
+#[derive(Default)]
+pub(crate) struct LeaseObserver {
+    state: LeaseState,
+    unlisted: Option<Unlisted>,
+}
+
+impl LeaseObserver {
+    fn observe(&mut self, stored: Option<Bytes>, session: u64, now: Duration) -> LeaseState {
+        let file = stored.map(|content| (LeaseFile::decode(&content), content));
+        (self.state, self.unlisted) = match file {
+            None => (LeaseState::Free, None),
+            Some((file, _)) if file.sessions.contains(&session) => (LeaseState::Held, None),
+            Some((file, content)) => {
+                let unlisted = match self.unlisted.take() {
+                    Some(known) if known.content == content => known,
+                    Some(Unlisted { first_seen, renewals, .. }) => {
+                        let renewals = renewals.saturating_add(1);
+                        Unlisted { content, first_seen, changed: now, unchanged_since: now, renewals }
+                    }
+                    None => Unlisted { content, first_seen: now, changed: now, unchanged_since: now, renewals: 0 },
+                };
+                (unlisted.state(Duration::from_millis(file.duration_ms), now), Some(unlisted))
+            }
+        };
+        self.state
+    }
+
+    /// While the store fails, the holder may be unable to renew. That time does not count against it.
+    fn restart_wait(&mut self, now: Duration) {
+        self.unlisted.iter_mut().for_each(|unlisted| unlisted.unchanged_since = now);
+    }
+}
+
+impl Unlisted {
+    fn state(&self, duration: Duration, now: Duration) -> LeaseState {
+        let is_contested = self.changed.saturating_sub(self.first_seen) >= CONTESTED_AFTER && self.renewals > 1;
+        let wait = if is_contested { CONTESTED_DURATION } else { duration.min(CONTESTED_DURATION) };
+        match self.renewals {
+            _ if now.saturating_sub(self.unchanged_since) >= wait => LeaseState::Free,
+            // This cluster's leader may have begun one renewal before it knew of this session.
+            0 | 1 => LeaseState::Waiting,
+            _ => LeaseState::HeldByOther,
+        }
+    }
+}
+
+/// A node's part in the lease.
+#[derive(Clone, Copy)]
+pub struct Lease<'a>(pub &'a Archive);
+
+impl Lease<'_> {
+    /// How often [`Lease::maintain`] is to be called.
+    pub fn interval(self) -> Duration {
+        self.0.settings.interval.clamp(INTERVAL_MIN, INTERVAL_MAX)
+    }
+
+    /// The default archive has no lease: it is in the data directory, so a copy of that has its own.
+    fn applies(self, catalog: &Catalog) -> bool {
+        !self.0.is_default && catalog.format() >= SAFEGUARDS_FORMAT
+    }
+
+    /// Whether the cluster uses its archive, and so has to hold the lease.
+    pub fn is_needed(self, catalog: &Catalog) -> bool {
+        self.applies(catalog) && !(catalog.archive.chains.is_empty() && catalog.archive.schedules.is_empty())
+    }
+
+    /// Registers this process and reads the lease. With `is_leader`, also renews it or takes it over when it is free.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Leased`] while another cluster renews the lease.
+    pub async fn maintain(self, node: NodeId, is_leader: bool) -> Result<(), ArchiveError> {
+        match self.try_maintain(node, is_leader).await {
+            Ok(()) => self.0.check_not_leased(),
+            Err(error) => {
+                self.0.lease.lock().restart_wait(self.0.environment.clock.elapsed());
+                Err(error)
+            }
+        }
+    }
+
+    async fn try_maintain(self, node: NodeId, is_leader: bool) -> Result<(), ArchiveError> {
+        if self.0.tables.catalog().archive_sessions.get(&node) != Some(&self.0.session) {
+            self.0.change(ArchiveChange::Session { node, id: self.0.session }).await?;
+        }
+        self.0.check().await?;
+        let stored = self.read().await?;
+        let state = self.0.lease.lock().observe(stored, self.0.session, self.0.environment.clock.elapsed());
+        if !is_leader || !matches!(state, LeaseState::Held | LeaseState::Free) {
+            return Ok(());
+        }
+        let file = LeaseFile {
+            sessions: self.0.tables.catalog().archive_sessions.values().copied().collect(),
+            renewal: self.0.environment.random.next_u64(),
+            duration_ms: (INTERVALS * self.interval()).as_millis() as u64,
+        };
+        self.0.store.objects.put(LEASE, serde_json::to_vec(&file).expect("numbers are JSON").into()).await?;
+        if state == LeaseState::Free {
+            tracing::info!(archive = self.0.store.objects.location(), "acquired the archive's lease");
+        }
+        Ok(())
+    }
+
+    async fn read(self) -> Result<Option<Bytes>, ArchiveError> {
+        match self.0.store.objects.get(LEASE, 0..LEASE_BYTES_MAX, None).await {
+            Err(ObjectError::NotFound(_)) => Ok(None),
+            stored => Ok(Some(stored?)),
+        }
+    }
+}
+
+impl Archive {
+    /// Fails if another cluster is known to hold the lease. For requests, which need not wait for the lease themselves.
+    pub fn check_not_leased(&self) -> Result<(), ArchiveError> {
+        if self.lease.lock().state == LeaseState::HeldByOther && Lease(self).is_needed(&self.tables.catalog()) {
+            return Err(ArchiveError::Leased { location: self.store.objects.location() });
+        }
+        Ok(())
+    }
+
+    /// [`Archive::check`], and that the lease lists this process now. Called before anything is written or deleted.
+    pub async fn check_writable(&self) -> Result<(), ArchiveError> {
+        if !Lease(self).applies(&self.tables.catalog()) {
+            return self.check().await;
+        }
+        let (checked, stored) = join(self.check(), Lease(self).read()).await;
+        checked?;
+        if stored?.is_some_and(|stored| LeaseFile::decode(&stored).sessions.contains(&self.session)) {
+            return Ok(());
+        }
+        self.check_not_leased()?;
+        Err(ArchiveError::NotYet("this node is waiting for the archive's lease"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LeaseState::*, *};
+
+    const OWN: u64 = 1;
+
+    /// Reads, at that second, a lease of 20 s that lists one session.
+    fn read(observer: &mut LeaseObserver, second: u64, session: u64, renewal: u64) -> LeaseState {
+        let file = LeaseFile { sessions: vec![session], renewal, duration_ms: 20_000 };
+        observer.observe(Some(serde_json::to_vec(&file).unwrap().into()), OWN, Duration::from_secs(second))
+    }
+
+    #[test]
+    fn a_lease_that_is_not_renewed_is_free_after_its_duration() {
+        let mut observer = LeaseObserver::default();
+        assert_eq!(observer.observe(None, OWN, Duration::ZERO), Free);
+        assert_eq!([5, 24, 25].map(|second| read(&mut observer, second, 2, 0)), [Waiting, Waiting, Free]);
+        assert_eq!(read(&mut observer, 26, OWN, 1), Held);
+    }
+
+    #[test]
+    fn a_lease_that_another_cluster_renews_is_not_free_while_that_cluster_restarts() {
+        let mut observer = LeaseObserver::default();
+        let states = Vec::from_iter((0..=12).map(|renewal| read(&mut observer, 5 * renewal, 2, renewal)));
+        assert_eq!(states[..2], [Waiting, Waiting]);
+        assert!(states[2..].iter().all(|state| *state == HeldByOther));
+        assert_eq!([359, 360].map(|second| read(&mut observer, second, 2, 12)), [HeldByOther, Free]);
+    }
+
+    #[test]
+    fn an_outage_of_the_store_does_not_count_towards_the_expiry() {
+        let mut observer = LeaseObserver::default();
+        read(&mut observer, 0, 2, 0);
+        observer.restart_wait(Duration::from_secs(100));
+        assert_eq!([119, 120].map(|second| read(&mut observer, second, 2, 0)), [Waiting, Free]);
+    }
+
+    #[test]
+    fn a_damaged_lease_expires() {
+        let mut observer = LeaseObserver::default();
+        let states = [0, 20].map(|second| observer.observe(Some("{".into()), OWN, Duration::from_secs(second)));
+        assert_eq!(states, [Waiting, Free]);
+    }
+}

@@ -1,0 +1,102 @@
+//! Finds and records periods in which a table's timestamps were ahead of the clock, and refuses times inside them.
+//!
+//! A partition's timestamps never go back. After a clock was ahead, every write has a time in the future until the
+//! clock has caught up, and a restore to a time in between would lack those writes.
+
+use crate::{Archive, ArchiveError, Store};
+use stator_archive::Folder;
+use stator_catalog::archive::{
+    ArchiveChange, Chain, ClockChange, SKEW_TOLERANCE_MS, Skew, chain_begun_by, is_new_skew,
+};
+use stator_item::{PartitionId, TableId};
+use stator_partition::archive::Cut;
+use std::time::Duration;
+
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The clock skews of the cluster's tables.
+#[derive(Clone, Copy)]
+pub struct ClockSkews<'a>(pub &'a Archive);
+
+impl ClockSkews<'_> {
+    /// Records a skew in the catalog if the partition's latest timestamp, in milliseconds since 1970, shows a new one.
+    pub async fn record(self, table: TableId, partition: PartitionId, timestamp_ms: u64) -> Result<(), ArchiveError> {
+        let (catalog, now_ms) = (self.0.tables.catalog(), self.0.environment.clock.wall_ms());
+        if !is_new_skew(&catalog, table, timestamp_ms, now_ms) {
+            return Ok(());
+        }
+        let from_ms = match chain_begun_by(&catalog, table, now_ms) {
+            Some(chain) => self.last_settled_ms(chain, partition, now_ms).await,
+            None => timestamp_ms - 1,
+        };
+        let until_ms = timestamp_ms.saturating_add(SKEW_TOLERANCE_MS);
+        self.0.change(ArchiveChange::Clock(ClockChange::AddSkew { table, from_ms, until_ms })).await?;
+        tracing::warn!(
+            table = catalog.table_by_id(table).map(|table| table.name.as_str()),
+            from_ms,
+            until_ms,
+            "a table's timestamps are ahead of the clock: it cannot be restored to a time in this period"
+        );
+        Ok(())
+    }
+
+    /// The partition's last cut that is not in the future. The clock jumped at some time after it. If the store does
+    /// not answer, the beginning of the chain is a safe substitute.
+    async fn last_settled_ms(self, chain: &Chain, partition: PartitionId, now_ms: u64) -> u64 {
+        let folder = Folder::from(chain);
+        let listed = self.0.environment.timeout(LIST_TIMEOUT, self.0.store.segments(&folder, partition.0, None)).await;
+        let segments = listed.and_then(Result::ok).unwrap_or_default();
+        segments.iter().map(|segment| segment.settled_ms).filter(|ms| *ms <= now_ms).fold(chain.from_ms, u64::max)
+    }
+
+    /// Records a skew of the table that its partitions' leaders have not reported yet.
+    pub async fn detect(self, table: TableId) -> Result<(), ArchiveError> {
+        let catalog = self.0.tables.catalog();
+        // A cut at time 0 changes nothing, and returns the partition's latest timestamp.
+        let moments = self.0.ask_all(table, &Cut { at_ms: 0 }).await?;
+        let partitions = catalog.routing().partitions(table).map(|partition| partition.id);
+        let latest = moments.iter().map(|moment| moment.at_ms).zip(partitions).max();
+        match latest {
+            Some((timestamp_ms, partition)) => self.record(table, partition, timestamp_ms).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Fails with [`ArchiveError::ClockSkew`] if a restore to that time, in milliseconds since 1970, may be inexact.
+    pub async fn check_time(self, table: TableId, at_ms: u64) -> Result<(), ArchiveError> {
+        let now_ms = self.0.environment.clock.wall_ms();
+        let until_ms = self.0.tables.catalog().archive.chain_at(table, at_ms).map(|chain| chain.until_ms());
+        // A chain that has ended can be restored while the table is unavailable.
+        if until_ms.is_some_and(|until_ms| until_ms.is_none_or(|until_ms| until_ms > now_ms)) {
+            self.detect(table).await?;
+        }
+        match self.0.tables.catalog().archive_clocks.skew_at(table, at_ms) {
+            Some(Skew { from_ms, until_ms, .. }) => Err(ArchiveError::ClockSkew { from_ms, until_ms }),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Store {
+    /// Marks a skew in a chain's folder.
+    pub async fn mark_skew(&self, folder: &Folder, skew: &Skew) -> Result<(), ArchiveError> {
+        let key = format!("{}{:014}-{:014}", folder.skew(), skew.from_ms, skew.until_ms);
+        self.objects.put(&key, Default::default()).await?;
+        Ok(())
+    }
+
+    /// [`ClockSkews::check_time`] from the files of a chain alone.
+    pub async fn check_time(&self, folder: &Folder, at_ms: u64) -> Result<(), ArchiveError> {
+        let prefix = folder.skew();
+        let parse = |key: &str| -> Option<(u64, u64)> {
+            let (from, until) = key.strip_prefix(&prefix)?.split_once('-')?;
+            from.parse().ok().zip(until.parse().ok())
+        };
+        let markers = self.list(&prefix).await?;
+        let mut skews = markers.iter().filter_map(|marker| parse(&marker.key));
+        match skews.find(|(from_ms, until_ms)| *from_ms < at_ms && at_ms < *until_ms) {
+            Some((from_ms, until_ms)) => Err(ArchiveError::ClockSkew { from_ms, until_ms }),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The warnings of `stator status` about clocks that the archive does not trust. They come from the catalog, so every
+//! node gives the same ones.
+
+use crate::show;
+use stator_catalog::{
+    Catalog,
+    archive::{DAY_MS, needed_chains},
+};
+
+const PAGE: &str = "docs/backups.md#wrong-clocks";
+
+pub(super) fn warnings(catalog: &Catalog, now_ms: u64) -> Vec<String> {
+    let skewed = catalog.archive_clocks.skews.iter().filter_map(|(table, skews)| {
+        let name = &catalog.table_by_id(*table).filter(|_| catalog.archive.recovery_days.contains_key(table))?.name;
+        let skew = skews.iter().find(|skew| skew.is_open)?;
+        let (from, until) = (show::date(skew.from_ms), show::date(skew.until_ms));
+        Some(format!(
+            "the timestamps of table {name} are ahead of the clock: it cannot be restored to a time between {from} and \
+             {until}. Check the clocks, and rely on backups until then. {PAGE}"
+        ))
+    });
+    skewed.chain(delayed_expiry(catalog, now_ms)).collect()
+}
+
+/// Shorter downtime is common, and a jump that keeps nothing from being deleted needs no attention.
+fn delayed_expiry(catalog: &Catalog, now_ms: u64) -> Option<String> {
+    let (inventory, clock) = (&catalog.archive, catalog.archive_clocks.retention);
+    let jump_ms = u64::try_from(clock.jump_ms).ok().filter(|jump_ms| *jump_ms >= DAY_MS)?;
+    let needed = needed_chains(catalog, now_ms);
+    let is_delayed = inventory.backups.values().any(|backup| inventory.may_expire(backup, now_ms))
+        || inventory.kept_chains().any(|chain| !needed.contains(&chain.id));
+    let (jump, left) = (show::duration(jump_ms), show::duration(DAY_MS.saturating_sub(clock.waited_ms)));
+    is_delayed.then(|| {
+        format!(
+            "the clock jumped forward by {jump}, or the cluster was down for that long: backups that are too old by \
+             the new time will be deleted in {left}. If the clock is wrong, correct it before then. {PAGE}"
+        )
+    })
+}
