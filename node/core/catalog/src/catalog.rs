@@ -89,6 +89,8 @@ pub struct Catalog {
     /// This region's replicas of groups that have no table here any more, or got none; the latest last. So that other regions hear of it, and
     /// old news does not make the table again.
     pub(crate) former_replicas: VecDeque<(u128, TableReplica)>,
+    /// Passes that compare global tables between regions.
+    pub anti_entropy: crate::anti_entropy::AntiEntropy,
     /// Of the authorities that nodes believe. Rises with each step of a renewal.
     pub(crate) authority_version: u64,
     pub(crate) renewal: Option<Renewal>,

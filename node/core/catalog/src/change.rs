@@ -217,6 +217,7 @@ impl Change {
     pub fn format(&self) -> u32 {
         match self {
             Change::Accelerator(AcceleratorChange::ClearAttributeLists(_)) => 5,
+            Change::GlobalTable(change) if matches!(**change, crate::GlobalTableChange::AntiEntropy { .. }) => 5,
             Change::Accelerator(_) => 2,
             Change::Archive(change) if change.is_safeguard() => crate::archive::SAFEGUARDS_FORMAT,
             Change::Archive(_)

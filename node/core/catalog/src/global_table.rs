@@ -43,6 +43,8 @@ pub enum GlobalTableChange {
     },
     /// `DisassociationProtectionEnabled` of UpdateTable.
     ProtectReplica { table: String, enabled: bool },
+    /// Since cluster format 5.
+    AntiEntropy { table: TableId, change: crate::anti_entropy::PassChange },
 }
 
 /// What is asked of one region's replica.

@@ -9,6 +9,7 @@
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod acceleration;
+pub mod anti_entropy;
 pub mod archive;
 pub mod authority;
 mod catalog;

@@ -120,6 +120,7 @@ impl Catalog {
 /// What follows by itself from any change.
 fn go_on(catalog: &mut Catalog, at: &Stamp) {
     crate::decommission::go_on(catalog);
+    crate::anti_entropy::go_on(catalog);
     authority::go_on(catalog, at);
     crate::archive::go_on(catalog, at);
 }

@@ -14,6 +14,7 @@ use crate::{
     regions::{
         self, DropTombstones, Merge, MoveRegionFeed, ReadOldTombstones, ReadRegionFeed, ReleaseLog, Replicate,
         ShowRegionFeeds, Watermark,
+        anti_entropy::{DropVerifiedTombstones, RaiseFloor, ReadDigest, ReadVersions, Repair},
     },
     reply::{Refusal, Reply},
     rows::{ReadError, ReadRows},
@@ -284,6 +285,11 @@ commands! {
     read ShowArchive(ShowArchive as ShowArchive),
     write Fill(Fill as Fill),
     write Seal(Seal as Seal),
+    write RaiseFloor(RaiseFloor as RaiseFloor),
+    read ReadDigest(ReadDigest as Box<ReadDigest>),
+    read ReadVersions(ReadVersions as ReadVersions),
+    write Repair(Repair as Repair),
+    write DropVerifiedTombstones(DropVerifiedTombstones as DropVerifiedTombstones),
 }
 
 impl Command {
@@ -301,6 +307,7 @@ impl Command {
         let adds = |write: &TransactionWrite| matches!(write, TransactionWrite::Put(_) | TransactionWrite::Update(_));
         match self {
             Command::Put(_) | Command::Update(_) | Command::Merge(_) | Command::Fill(_) => true,
+            Command::Repair(_) => true,
             Command::TransactOne(one) => one.writes.iter().any(adds),
             Command::Prepare(prepare) => prepare.writes.iter().any(adds),
             _ => false,

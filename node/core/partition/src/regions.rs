@@ -10,6 +10,7 @@
 //! Its time is the partition's, unless that is ahead of what the regions agree on. So it may fall, but never below the *floor*, which
 //! rises through the log: other regions are promised that nothing older will come.
 
+pub mod anti_entropy;
 mod feed;
 mod feeds;
 mod merge;

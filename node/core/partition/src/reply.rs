@@ -6,7 +6,10 @@ use crate::{
     expiry::{ExpiriesStatus, Unindexed},
     global_indexes::{Delivered, Feed, FeedStatus},
     items::{Got, IndexCount, PageReply, Written},
-    regions::{Merged, OldTombstones, RegionFeed, RegionFeedStatus},
+    regions::{
+        Merged, OldTombstones, RegionFeed, RegionFeedStatus,
+        anti_entropy::{Digest, Repaired, StoredVersion},
+    },
     streams::ShardRecords,
     throttle::Throttled,
     transactions::{Cancelled, Decision, Finished, Intended, Prepared, Repeated, TransactGot, TransactedOne},
@@ -65,6 +68,13 @@ pub enum Reply {
     CopyPage(CopyPage),
     Changes(Changes),
     Archive(Box<ArchiveStatus>),
+    /// In milliseconds since 1970.
+    Floor(u64),
+    Digest(Box<Digest>),
+    /// For each key, in order.
+    Versions(Vec<Option<StoredVersion>>),
+    Repaired(Repaired),
+    TombstonesDropped(u64),
 }
 
 /// Why a command has no effect. `api`'s error table turns each into DynamoDB's words.

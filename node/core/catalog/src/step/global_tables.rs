@@ -53,6 +53,7 @@ pub(super) fn change(catalog: &mut Catalog, change: GlobalTableChange, at: &Stam
             Ok(follow::follow(catalog, table, (partitions, &avoid), at))
         }
         GlobalTableChange::ProtectReplica { table, enabled } => protect(catalog, &table, enabled),
+        GlobalTableChange::AntiEntropy { table, change } => change.make(catalog, table, at),
     }
 }
 

@@ -1,0 +1,274 @@
+use super::*;
+use crate::{
+    asking::*,
+    global_indexes::Backfill,
+    regions::{ItemVersion, Merge, MoveRegionFeed, Replicate, Watermark},
+    rows::TOMBSTONES,
+    testing::{Leader, PARTITION, Replica, TABLE, table},
+    transactions::{Place, Prepare, TransactionId, TransactionWrite},
+};
+use bytes::Bytes;
+use proptest::prelude::*;
+use stator_catalog::{TokenRange, anti_entropy::Resolution};
+use stator_changelog::{ChangedBy, SequenceNumber};
+use stator_item::{Key, RegionId, TableId, Timestamp, Token};
+
+const OWN: RegionId = RegionId(1 << 31 | 1);
+const OTHER: RegionId = RegionId(1 << 31 | 2);
+
+fn replicated(mut leader: Leader, region: RegionId, to: RegionId) -> Leader {
+    tell(&mut leader, Replicate { version: 1, region, to: [to].into(), lost: Default::default() });
+    leader
+}
+
+fn partition() -> Leader {
+    replicated(Leader::of(table(false, false)), OWN, OTHER)
+}
+
+fn key(number: u64) -> Key {
+    put(&format!("put a={number}")).key
+}
+
+fn version(wall_ms: u64) -> Timestamp {
+    Timestamp { wall_ms, counter: 0, node: OTHER.0 }
+}
+
+fn merge(leader: &mut Leader, number: u64, wall_ms: u64, value: Option<u64>) {
+    let item = value.map(|value| put(&format!("put a={number} x={value}")).item);
+    let item = ItemVersion { key: key(number), version: version(wall_ms), item, by: ChangedBy::Client };
+    tell_all(leader, [Merge { items: vec![item] }]);
+}
+
+fn read(watermark_ms: u64, detail: Detail) -> ReadDigest {
+    ReadDigest { range: KeyRange::default(), watermark_ms, bytes_max: u64::MAX, detail }
+}
+
+fn stored(leader: &Leader, number: u64) -> Option<StoredVersion> {
+    ask(leader, ReadVersions { keys: vec![key(number)], item_bytes_max: u64::MAX }).remove(0)
+}
+
+/// Satisfies the watermark rule for tombstones below `ms`.
+fn deliver(leader: &mut Leader, ms: u64) {
+    let copy = leader.replica.state.regions().next().expect("it is replicated").1;
+    let to = SequenceNumber(0);
+    tell(leader, MoveRegionFeed { region: OTHER, to, watermark_ms: Some(ms), copy, copied: Backfill::Done });
+    tell(leader, Watermark { region: OTHER, tokens: TokenRange::ALL, up_to_ms: ms });
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+
+    #[test]
+    fn digests_add_up_alike_whatever_the_partitions_pages_and_table_id(
+        numbers in proptest::collection::btree_set(0..200_u64, 0..30),
+        partitions in 1..5_u64,
+        bytes_max in 0..600_u64,
+    ) {
+        let mut whole = partition();
+        numbers.iter().for_each(|number| merge(&mut whole, *number, 500, Some(1)));
+        let mut sum = Digest { end: Some(Bytes::new()), ..Digest::default() };
+        for slice in 0..partitions {
+            let (id, tokens) = (TableId(TABLE.0 + 1), TokenRange::slice(slice, partitions));
+            let described = stator_catalog::TableDescription { id, ..table(false, false) };
+            let mut part = replicated(Leader::with(Replica::of(PARTITION, id, tokens), described), OTHER, OWN);
+            numbers.iter().for_each(|number| merge(&mut part, *number, 500, Some(1)));
+            while let Some(range) = sum.end.clone().map(|start| KeyRange { start, end: None })
+                && tokens.contains(range.first_token())
+            {
+                sum.append(*ask(&part, ReadDigest { range, bytes_max, ..read(501, Detail::Sums) }));
+            }
+        }
+        prop_assert_eq!(sum.compared, numbers.len() as u64);
+        prop_assert_eq!(sum, *ask(&whole, read(501, Detail::Sums)));
+    }
+}
+
+#[test]
+fn digest_covers_key_version_and_contents_but_no_tombstones_or_new_items() {
+    let digest = |rows: &[(u64, u64, Option<u64>)]| {
+        let mut leader = partition();
+        rows.iter().for_each(|(number, wall_ms, value)| merge(&mut leader, *number, *wall_ms, *value));
+        ask(&leader, read(600, Detail::Sums))
+    };
+    let base = digest(&[(1, 500, Some(1))]);
+    for other in [(2, 500, Some(1)), (1, 501, Some(1)), (1, 500, Some(2)), (1, 500, None), (1, 600, Some(1))] {
+        assert_ne!(base.differing_buckets(&digest(&[other])), 0, "{other:?}");
+    }
+    let more = digest(&[(1, 500, Some(1)), (2, 500, None), (3, 600, Some(1))]);
+    assert_eq!((base.differing_buckets(&more), more.compared, more.too_new), (0, 1, 1));
+}
+
+#[test]
+fn item_written_before_the_table_was_global_has_the_same_digest_as_its_copy() {
+    let mut home = Leader::of(table(false, false));
+    write_all(&mut home, ["put a=1"]);
+    let (home, mut away) = (replicated(home, OWN, OTHER), replicated(Leader::of(table(false, false)), OTHER, OWN));
+    let StoredVersion { version, content } = stored(&home, 1).expect("it was written");
+    let item = content.and_then(|content| content.item);
+    tell(&mut away, Merge { items: vec![ItemVersion { key: key(1), version, item, by: ChangedBy::Client }] });
+    assert_eq!(ask(&home, read(2_000, Detail::Sums)), ask(&away, read(2_000, Detail::Sums)));
+    assert_eq!(stored(&home, 1), stored(&away, 1));
+}
+
+#[test]
+fn differing_buckets_lead_to_the_differing_key_and_few_others() {
+    let (mut one, mut other) = (partition(), partition());
+    for number in 0..100 {
+        merge(&mut one, number, 500, Some(1));
+        merge(&mut other, number, 500, Some(u64::from(number != 7)));
+    }
+    let buckets = ask(&one, read(600, Detail::Sums)).differing_buckets(&ask(&other, read(600, Detail::Sums)));
+    let keys = ask(&one, read(600, Detail::Keys(buckets))).keys;
+    assert!(keys.len() < 10 && keys.iter().any(|(listed, _)| *listed == key(7)), "{keys:?}");
+}
+
+#[test]
+fn digest_of_an_empty_range_or_of_another_partition_is_refused() {
+    let leader = Leader::with(Replica::of(PARTITION, TABLE, TokenRange::slice(1, 2)), table(false, false));
+    let mut leader = replicated(leader, OWN, OTHER);
+    assert!(matches!(refusal(&mut leader, read(1, Detail::Sums)), Some(Refusal::StaleEpoch { .. })));
+    let range = KeyRange { start: Bytes::from_static(&[0xf0]), end: Some(Bytes::from_static(&[0xe0])) };
+    assert!(is_invalid(&mut leader, ReadDigest { range, ..read(1, Detail::Sums) }));
+    assert_needs_table(read(1, Detail::Sums));
+    assert_needs_table(ReadVersions { keys: Vec::new(), item_bytes_max: 0 });
+    assert_ends_with_table(RaiseFloor);
+}
+
+#[test]
+fn digest_scheme_does_not_change_by_accident() {
+    // Regions with different numbers refuse to compare their tables.
+    assert_eq!(digest_scheme(), 0);
+}
+
+#[test]
+fn verdict_follows_the_version_rule_and_leaves_the_rest_to_the_operator() {
+    let with = |wall_ms, hash| {
+        Some(StoredVersion { version: version(wall_ms), content: Some(Content { hash, bytes: 1, item: None }) })
+    };
+    let item = |wall_ms| with(wall_ms, wall_ms);
+    let tombstone = |wall_ms| Some(StoredVersion { version: version(wall_ms), content: None });
+    let repair = |source, stale: &[usize]| Verdict::Repair { source, stale: stale.to_vec() };
+    let undecided =
+        |holders: &[usize], contents_differ| Verdict::Undecided { holders: holders.to_vec(), contents_differ };
+    for (stored, expected) in [
+        (vec![None, None], Verdict::Equal),
+        (vec![item(1), item(1)], Verdict::Equal),
+        // Overwritten, deleted or inserted above the watermark in one region only.
+        (vec![item(1), item(10)], Verdict::Equal),
+        (vec![item(1), tombstone(10)], Verdict::Equal),
+        (vec![None, item(10), item(1)], Verdict::Equal),
+        // Dropped in one region only, or expired in each region by itself.
+        (vec![tombstone(1), None], Verdict::Equal),
+        (vec![tombstone(1), tombstone(2)], Verdict::Equal),
+        (vec![item(1), item(9)], repair(1, &[0])),
+        (vec![item(3), tombstone(2), item(1)], repair(0, &[1, 2])),
+        (vec![item(1), tombstone(3), None, tombstone(2)], repair(1, &[0])),
+        (vec![None, item(1)], undecided(&[1], false)),
+        (vec![item(2), item(1), None], undecided(&[0], false)),
+        (vec![with(1, 7), with(1, 8)], undecided(&[0, 1], true)),
+        (vec![with(1, 7), tombstone(1)], undecided(&[0], true)),
+    ] {
+        assert_eq!(Verdict::of(&stored, 10), expected, "{stored:?}");
+    }
+}
+
+#[test]
+fn versions_come_with_items_only_within_the_byte_limit() {
+    let mut leader = partition();
+    (1..=2).for_each(|number| merge(&mut leader, number, 500, Some(1)));
+    let item_bytes_max = put("put a=1 x=1").item.len() as u64;
+    let versions = ask(&leader, ReadVersions { keys: vec![key(1), key(2)], item_bytes_max });
+    let has_item = versions.into_iter().map(|stored| Some(stored?.content?.item.is_some()));
+    assert_eq!(has_item.collect::<Vec<_>>(), [Some(true), Some(false)]);
+    assert!(is_invalid(&mut leader, ReadVersions { keys: vec![key(1); KEYS_MAX + 1], item_bytes_max }));
+}
+
+fn repair(number: u64, expected_ms: u64, action: RepairAction) -> Repair {
+    Repair { items: vec![ItemRepair { key: key(number), expected: version(expected_ms), action }] }
+}
+
+#[test]
+fn repair_applies_only_to_the_expected_version_and_never_lowers_it() {
+    let replace = |wall_ms| RepairAction::Replace { version: version(wall_ms), item: Some(put("put a=1 x=2").item) };
+    let mut leader = partition();
+    assert!(changes_nothing(&mut leader, repair(1, 500, replace(600))), "deleted since, and its tombstone dropped");
+    merge(&mut leader, 1, 500, Some(1));
+    assert!(changes_nothing(&mut leader, repair(1, 499, replace(600))));
+    assert!(changes_nothing(&mut leader, repair(1, 500, replace(400))));
+    let garbage = RepairAction::Replace { version: version(600), item: Some(Bytes::from_static(&[0xff; 3])) };
+    assert!(is_invalid(&mut leader, repair(1, 500, garbage)));
+    tell(&mut leader, repair(1, 500, replace(600)));
+    let mut source = partition();
+    merge(&mut source, 1, 600, Some(2));
+    assert_eq!(stored(&leader, 1), stored(&source, 1));
+    tell(&mut leader, repair(1, 600, RepairAction::Replace { version: version(700), item: None }));
+    assert_eq!(stored(&leader, 1), Some(StoredVersion { version: version(700), content: None }));
+    assert_eq!(checked(&leader.replica).findings, Vec::<String>::new());
+}
+
+#[test]
+fn resolution_is_a_new_write_of_this_region_and_happens_once() {
+    for (resolution, is_kept) in [(Resolution::Keep, true), (Resolution::Delete, false)] {
+        let mut leader = partition();
+        merge(&mut leader, 1, 500, Some(1));
+        tell(&mut leader, repair(1, 500, RepairAction::Resolve(resolution)));
+        let StoredVersion { version, content } = stored(&leader, 1).expect("there is an item or a tombstone");
+        assert_eq!((version.wall_ms, version.node), (leader.now_ms, OWN.0));
+        assert_eq!(content.and_then(|content| content.item), is_kept.then(|| put("put a=1 x=1").item));
+        assert!(changes_nothing(&mut leader, repair(1, 500, RepairAction::Resolve(resolution))));
+    }
+}
+
+#[test]
+fn repair_of_an_item_in_a_transaction_is_busy() {
+    let mut leader = partition();
+    merge(&mut leader, 1, 500, Some(1));
+    let (home, writes) = (Place { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
+    let transaction = TransactionId { birth: version(1_000), number: 1 };
+    tell(&mut leader, Prepare { transaction, home, writes, request: None });
+    assert_eq!(tell(&mut leader, repair(1, 500, RepairAction::Resolve(Resolution::Delete))).busy, [0]);
+}
+
+#[test]
+fn raised_floor_follows_the_earlier_clock_and_bounds_later_versions() {
+    let mut leader = partition();
+    (leader.now_ms, leader.ahead_ms) = (9_000, None);
+    assert!(matches!(refusal(&mut leader, RaiseFloor), Some(Refusal::Unavailable(_))));
+    for (ahead_ms, floor_ms) in [(2_000, 7_000), (5_000, 7_000)] {
+        leader.ahead_ms = Some(ahead_ms);
+        assert_eq!(tell(&mut leader, RaiseFloor), floor_ms);
+    }
+    write_all(&mut leader, ["put a=1"]);
+    assert_eq!(stored(&leader, 1).map(|stored| stored.version.wall_ms), Some(7_000));
+}
+
+#[test]
+fn tombstone_is_offered_only_below_both_watermarks_and_within_the_page() {
+    let mut leader = partition();
+    (0..20).for_each(|number| merge(&mut leader, number, 500, (number % 2 == 0).then_some(1)));
+    let offered = |leader: &Leader, watermark_ms| ask(leader, read(watermark_ms, Detail::SumsAndTombstones)).tombstones;
+    assert_eq!(offered(&leader, 501), []);
+    deliver(&mut leader, 501);
+    assert_eq!((offered(&leader, 500).len(), offered(&leader, 501).len()), (0, 10));
+    let (mut next, mut paged) = (Some(Bytes::new()), Vec::new());
+    while let Some(start) = next {
+        let range = KeyRange { start, end: None };
+        let page = ask(&leader, ReadDigest { range, bytes_max: 200, ..read(501, Detail::SumsAndTombstones) });
+        paged.extend(page.tombstones_except(TABLE, &[key(1)]));
+        next = page.end;
+    }
+    assert_eq!(tell(&mut leader, DropVerifiedTombstones { tombstones: paged }), 9);
+    assert!(stored(&leader, 1).is_some());
+}
+
+#[test]
+fn tombstone_that_the_pass_has_not_seen_stays_even_if_its_version_is_old() {
+    let mut leader = partition();
+    merge(&mut leader, 1, 500, None);
+    deliver(&mut leader, 900);
+    let tombstones = ask(&leader, read(900, Detail::SumsAndTombstones)).tombstones;
+    // As an expiry that happens after the digest was read.
+    merge(&mut leader, 1, 501, None);
+    assert_eq!(tell(&mut leader, DropVerifiedTombstones { tombstones }), 0);
+    assert_eq!(own_rows(&leader.replica, TOMBSTONES).len(), 1);
+}
