@@ -4,6 +4,7 @@
 //! - `placement`: replicas and leaders move,
 //! - `scaling`: Application Auto Scaling,
 //! - `replicas`: tables in several regions,
+//! - `anti_entropy`: these tables are compared between their regions,
 //! - `archive`: chains, backups and restores,
 //! - `exports`: tables become files in buckets,
 //! - `imports`: files of buckets into tables.
@@ -15,6 +16,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+mod anti_entropy;
 mod archive;
 pub mod exports;
 mod imports;
@@ -25,6 +27,7 @@ mod replicas;
 mod scaling;
 mod settings;
 
+pub use anti_entropy::AntiEntropySettings;
 pub use imports::ErrorLog;
 pub use settings::Settings;
 
@@ -45,6 +48,7 @@ pub fn start(
     node.run("placement", placement::Placement::new(node, settings, registry).run());
     node.run("replicas", replicas::Replicas::new(node, settings, registry).run());
     node.run("scaling", scaling::AutoScaling::new(node, settings).run());
+    anti_entropy::start(node, settings, registry);
     archive::start(node, settings, archive, registry);
     exports::start(node, settings, archive, registry);
     imports::start(node, settings, archive, log, registry);

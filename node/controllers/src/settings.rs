@@ -1,5 +1,6 @@
 //! The numbers of this crate that tests and operators change.
 
+use crate::AntiEntropySettings;
 use stator_catalog::placement::ClusterView;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ pub struct Settings {
     pub moves_max: usize,
     /// How long a change of members may go without progress before it is reversed. Default one hour.
     pub move_stall_timeout: Duration,
+    pub anti_entropy: AntiEntropySettings,
 }
 
 impl Default for Settings {
@@ -22,6 +24,7 @@ impl Default for Settings {
             scaling_look_every: Duration::from_secs(60),
             moves_max: 8,
             move_stall_timeout: ClusterView::default().stall_timeout,
+            anti_entropy: AntiEntropySettings::default(),
         }
     }
 }

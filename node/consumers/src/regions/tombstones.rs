@@ -1,7 +1,11 @@
 //! Drops tombstones of global tables that are needed no more, in the partitions that this node leads.
+//!
+//! This runs only until the cluster's format has anti-entropy. From then on, its passes drop the tombstones.
 
 use bytes::Bytes;
+use stator_catalog::anti_entropy::ANTI_ENTROPY_FORMAT;
 use stator_cluster::Node;
+use stator_mutants::{Mutant, is};
 use stator_partition::{
     PartitionState, Refusal,
     regions::{DropTombstones, OldTombstones, ReadOldTombstones},
@@ -13,6 +17,9 @@ use std::{sync::Arc, time::Duration};
 pub(crate) async fn drop_tombstones(node: Arc<Node>, look_every: Duration) {
     loop {
         node.environment().sleep(look_every).await;
+        if node.catalog().format() >= ANTI_ENTROPY_FORMAT && !is(Mutant::DropTombstonesEarly) {
+            return;
+        }
         for replica in node.replicas() {
             let is_global = |state: &PartitionState| state.regions().next().is_some();
             if replica.leadership().leads

@@ -5,6 +5,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+pub mod anti_entropy;
 mod backlog;
 mod conflicts;
 mod keys;

@@ -22,6 +22,8 @@ pub enum Message {
     CopyKeys(Vec<AccessKey>),
     /// A client's request that is signed for the receiver's region.
     Request(Box<ClientRequest>),
+    /// A question of an anti-entropy pass. Since cluster format 5.
+    AntiEntropy(Box<crate::anti_entropy::Request>),
 }
 
 /// A global table as one region knows it.
@@ -52,6 +54,7 @@ pub enum Answer {
     /// The receiver's access keys.
     Keys(Vec<AccessKey>),
     Reply(Box<ClientReply>),
+    AntiEntropy(Box<crate::anti_entropy::Response>),
 }
 
 first_version!(1, Message => "message of a region", Answer => "answer of a region");

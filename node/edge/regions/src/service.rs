@@ -38,6 +38,7 @@ impl RegionService {
             Message::Meet(regions) => meeting::answer(&self.node, from, regions).await,
             Message::CopyKeys(keys) => keys::answer(&self.node, from, keys).await,
             Message::Request(request) => self.answer_client(*request).await,
+            Message::AntiEntropy(request) => crate::anti_entropy::answer_region(&self.node, from, *request).await,
         }
     }
 

@@ -124,9 +124,10 @@ impl<'f> OpenFile<'f> {
     pub fn damage(&self, records: u64) -> Option<String> {
         match (&self.unreadable, self.listed_items) {
             (Some(Unreadable::Damaged(reason)), _) => Some(reason.clone()),
-            (None, Some(listed)) if listed != records => {
-                Some(format!("The file has {}, but the export's manifest lists {listed}", show::counted(records, "records")))
-            }
+            (None, Some(listed)) if listed != records => Some(format!(
+                "The file has {}, but the export's manifest lists {listed}",
+                show::counted(records, "records")
+            )),
             _ => None,
         }
     }

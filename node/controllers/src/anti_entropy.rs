@@ -1,0 +1,173 @@
+//! Schedules the anti-entropy passes of global tables and runs them (`docs/design/anti-entropy.md`).
+
+mod metrics;
+
+use crate::{
+    job::{self, Job},
+    settings::Settings,
+};
+use prometheus_client::registry::Registry;
+use stator_catalog::{
+    Catalog,
+    anti_entropy::{ANTI_ENTROPY_FORMAT, Pass, PassChange, TablePasses, is_replicated},
+};
+use stator_cluster::Node;
+use stator_item::TableId;
+use stator_regions::anti_entropy::{Limits, PassError, RateLimit, continue_pass};
+use std::{sync::Arc, time::Duration};
+use tokio::sync::Semaphore;
+
+/// Passes that work at the same time, which bounds their memory. They take turns at every checkpoint, so a large
+/// table or a stalled pass does not hold up the others.
+const WORKING_MAX: usize = 4;
+const CHANGE_MAX: Duration = Duration::from_secs(5);
+/// The longest wait between two attempts at a stalled pass.
+const RETRY_MAX: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AntiEntropySettings {
+    /// From the start of one pass over a table to the start of the next.
+    pub interval: Duration,
+    /// Bytes of rows that this region's passes read in each region.
+    pub bytes_per_second: u64,
+    /// Bytes of rows that one digest covers, at most 1 MiB.
+    pub page_bytes: u64,
+}
+
+impl Default for AntiEntropySettings {
+    fn default() -> AntiEntropySettings {
+        AntiEntropySettings { interval: Duration::from_secs(86_400), bytes_per_second: 16 << 20, page_bytes: 1 << 20 }
+    }
+}
+
+pub(crate) fn start(node: &Arc<Node>, settings: &Settings, registry: &mut Registry) {
+    metrics::register(node, registry);
+    let AntiEntropySettings { interval, bytes_per_second, page_bytes } = settings.anti_entropy;
+    let limits = Limits { page_bytes, rate: RateLimit::new(bytes_per_second) };
+    let passes = Passes { node: node.clone(), interval, limits, working: Semaphore::new(WORKING_MAX) };
+    job::start(node, settings.look_every, passes);
+}
+
+struct Passes {
+    node: Arc<Node>,
+    interval: Duration,
+    limits: Limits,
+    working: Semaphore,
+}
+
+/// The number of the pass that should be running, if any.
+fn due_pass(passes: &TablePasses, replicas_version: u64, now_ms: u64, interval: Duration) -> Option<u64> {
+    let is_due = match (&passes.running, &passes.finished) {
+        (Some(running), _) if running.replicas_version == replicas_version => return Some(running.number),
+        (None, Some(finished)) if finished.replicas_version == replicas_version => {
+            // Also if the start lies in the future, because a clock was ahead.
+            u128::from(now_ms.abs_diff(finished.started_ms)) >= interval.as_millis()
+        }
+        _ => true,
+    };
+    is_due.then(|| passes.next_number())
+}
+
+impl Passes {
+    fn running(&self, (table, number): (TableId, u64)) -> Option<Pass> {
+        let catalog = self.node.catalog();
+        catalog.anti_entropy.tables.get(&table)?.running.clone().filter(|pass| pass.number == number)
+    }
+
+    fn due_in(&self, catalog: &Catalog, table: TableId) -> Option<u64> {
+        let global = catalog.regions().table(table).filter(|_| is_replicated(catalog, table))?;
+        let Some(passes) = catalog.anti_entropy.tables.get(&table) else { return Some(1) };
+        due_pass(passes, global.version(), self.node.environment().clock.wall_ms(), self.interval)
+    }
+
+    /// Logs the differences that were found since `before`, and the end of the pass.
+    fn log(&self, table: TableId, before: &Pass) {
+        let catalog = self.node.catalog();
+        let Some((passes, table)) = catalog.anti_entropy.tables.get(&table).zip(catalog.table_by_id(table)) else {
+            return;
+        };
+        let Some(pass) = passes.running.iter().chain(&passes.finished).find(|pass| pass.number == before.number) else {
+            return;
+        };
+        let (table, then, now) = (&table.name, before.counts, pass.counts);
+        let (repaired, undecided, resolved) = (now.repaired, now.undecided, now.resolved);
+        if repaired > then.repaired || undecided > then.undecided || resolved > then.resolved {
+            tracing::warn!(
+                table,
+                repaired,
+                undecided,
+                resolved,
+                "anti-entropy found items that differ between regions"
+            );
+        }
+        if passes.running.is_none() {
+            tracing::info!(table, compared = now.compared, repaired, undecided, "an anti-entropy pass is complete");
+        }
+    }
+}
+
+impl Job for Passes {
+    const NAME: &'static str = "anti-entropy";
+    const AT_ONCE: usize = usize::MAX;
+    /// A table and the number of its pass.
+    type Id = (TableId, u64);
+    type Error = PassError;
+
+    fn due(&self, catalog: &Catalog) -> Vec<(TableId, u64)> {
+        let tables = catalog.regions().tables().filter(|_| catalog.format() >= ANTI_ENTROPY_FORMAT);
+        tables.filter_map(|(table, _)| Some((table, self.due_in(catalog, table)?))).collect()
+    }
+
+    async fn work(&self, &(table, number): &(TableId, u64)) -> Result<(), PassError> {
+        let _turn = self.working.acquire().await;
+        if self.due_in(&self.node.catalog(), table) != Some(number) {
+            return Ok(());
+        }
+        let Some(pass) = self.running((table, number)) else {
+            let start = PassChange::Start { number, resolution: None };
+            self.node.change(start.of(table), self.node.deadline(CHANGE_MAX)).await?;
+            return Ok(());
+        };
+        continue_pass(&self.node, table, &pass, &self.limits).await?;
+        self.log(table, &pass);
+        Ok(())
+    }
+
+    fn progress(&self, _catalog: &Catalog, id: &(TableId, u64)) -> u64 {
+        self.running(*id).map_or(0, |pass| pass.step)
+    }
+
+    async fn failed(&self, &(table, number): &(TableId, u64), error: PassError, stalled: Duration) {
+        let problem = error.to_string();
+        tracing::debug!(%table, problem, "an anti-entropy pass cannot continue now");
+        let pass = self.running((table, number)).filter(|_| !matches!(error, PassError::Superseded));
+        if let Some(pass) = pass.filter(|pass| pass.problem.as_ref() != Some(&problem)) {
+            // If this fails, the next attempt reports the problem again.
+            let fail = PassChange::Fail { number, step: pass.step, problem };
+            let _ = self.node.change(fail.of(table), self.node.deadline(CHANGE_MAX)).await;
+        }
+        self.node.environment().sleep((stalled / 10).min(RETRY_MAX)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pass_is_due_after_the_interval_or_when_the_replicas_have_changed() {
+        let pass = Some(Pass { number: 4, started_ms: 50_000, replicas_version: 7, ..Pass::default() });
+        let finished = TablePasses { finished: pass.clone(), ..TablePasses::default() };
+        let running = TablePasses { running: pass, ..TablePasses::default() };
+        for (passes, replicas_version, now_ms, expected) in [
+            (&finished, 7, 59_999, None),
+            (&finished, 7, 60_000, Some(5)),
+            (&finished, 7, 40_000, Some(5)),
+            (&finished, 8, 50_000, Some(5)),
+            (&running, 7, 99_000, Some(4)),
+            (&running, 8, 50_000, Some(5)),
+        ] {
+            assert_eq!(due_pass(passes, replicas_version, now_ms, Duration::from_secs(10)), expected, "{now_ms}");
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Anti-entropy: compares a global table between its regions and repairs differences (`docs/design/anti-entropy.md`).
+//!
+//! One node coordinates a pass. It asks every region the same questions, its own included. The answering side keeps
+//! no state, so any node of a region can answer, and every question may be repeated.
+
+mod answer;
+mod compare;
+mod pass;
+mod protocol;
+mod rate_limit;
+mod repair;
+mod replicas;
+
+pub(crate) use answer::answer_region;
+pub use pass::{Limits, continue_pass};
+pub use protocol::{Request, Response};
+pub use rate_limit::RateLimit;
+pub use repair::resolve;
+
+use stator_cluster::ChangeError;
+
+/// Why a pass cannot continue now. The texts are shown to operators.
+#[derive(Debug, thiserror::Error)]
+pub enum PassError {
+    #[error("{0}")]
+    NotReady(String),
+    #[error("region {region} {reason}")]
+    Region { region: String, reason: String },
+    #[error("region {0} has not delivered its writes to all other regions yet: see `stator regions list` there")]
+    Backlog(String),
+    #[error("items change too fast to be compared or repaired")]
+    Contended,
+    #[error("another node has continued or replaced the pass")]
+    Superseded,
+    #[error("the catalog cannot save the pass: {0}")]
+    Catalog(#[from] ChangeError),
+}

@@ -1,0 +1,182 @@
+//! The replicas of one global table, as the coordinator of a pass asks them. They are addressed by index.
+
+use super::{
+    PassError,
+    answer::answer,
+    protocol::{Delivery, Question, Request, Response},
+};
+use crate::messages::{Answer, Message};
+use bytes::Bytes;
+use futures::future::try_join_all;
+use stator_catalog::{Catalog, ReplicaStatus, anti_entropy::ANTI_ENTROPY_FORMAT};
+use stator_cluster::Node;
+use stator_environment::RegionError;
+use stator_item::{Key, RegionId, TableId};
+use stator_partition::regions::anti_entropy::{
+    Digest, KEYS_MAX, ReadDigest, ReadVersions, StoredVersion, digest_scheme,
+};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+/// The index of this region.
+pub(super) const OWN: usize = 0;
+/// The timeouts of the attempts at one call: short for a lost message, then longer for a slow link.
+const TIMEOUTS: [Duration; 3] = [Duration::from_secs(3), Duration::from_secs(8), Duration::from_secs(20)];
+/// Senders save their cursors once a second.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+const DELIVERY_MAX: Duration = Duration::from_secs(60);
+
+/// The regions of a table's replicas with their names, this one first. An error says why they cannot be compared now.
+pub(super) fn active_replicas(catalog: &Catalog, table: TableId) -> Result<Vec<(RegionId, String)>, String> {
+    if catalog.format() < ANTI_ENTROPY_FORMAT {
+        return Err("some of its nodes run an older release without anti-entropy: upgrade them".to_owned());
+    }
+    let global = catalog.regions().own().zip(catalog.regions().table(table));
+    let (own, global) = global.ok_or("the table has no replica in another region")?;
+    let regions = [own].into_iter().chain(global.partners(own));
+    let replicas = regions.filter_map(|region| Some((region, global.replicas.get(&region)?)));
+    replicas
+        .map(|(region, replica)| match replica.status {
+            ReplicaStatus::Active => Ok((region, replica.region.clone())),
+            ReplicaStatus::Creating => Err(format!("the replica in {} is still being filled", replica.region)),
+            _ => Err(format!("the replica in {} is leaving", replica.region)),
+        })
+        .collect()
+}
+
+pub(super) struct Replicas<'a> {
+    pub node: &'a Arc<Node>,
+    pub table: TableId,
+    pub regions: Vec<RegionId>,
+    /// `GlobalTable::version`.
+    pub version: u64,
+    names: Vec<String>,
+    group: u128,
+    exchanged_bytes: AtomicU64,
+}
+
+impl<'a> Replicas<'a> {
+    pub fn of(node: &'a Arc<Node>, table: TableId) -> Result<Replicas<'a>, PassError> {
+        let catalog = node.catalog();
+        let (regions, names) = active_replicas(&catalog, table).map_err(PassError::NotReady)?.into_iter().unzip();
+        let global = catalog.regions().table(table).ok_or(PassError::Superseded)?;
+        let (group, version) = (global.group, global.version());
+        Ok(Replicas { node, table, regions, version, names, group, exchanged_bytes: AtomicU64::new(0) })
+    }
+
+    pub fn all(&self) -> std::ops::Range<usize> {
+        0..self.regions.len()
+    }
+
+    pub fn exchanged_bytes(&self) -> u64 {
+        self.exchanged_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn failure(&self, region: usize, reason: impl Into<String>) -> PassError {
+        PassError::Region { region: self.names[region].clone(), reason: reason.into() }
+    }
+
+    pub fn unexpected(&self, region: usize) -> PassError {
+        self.failure(region, "sent a response that does not fit the question")
+    }
+
+    pub async fn ask(&self, region: usize, question: Question) -> Result<Response, PassError> {
+        if region == OWN {
+            let answered = answer(self.node, self.table, &self.regions, question).await;
+            return answered.map_err(|refusal| self.failure(OWN, format!("cannot answer: {refusal}")));
+        }
+        let request = Request { group: self.group, replicas_version: self.version, scheme: digest_scheme(), question };
+        let body = stator_format::encode(&Message::AntiEntropy(Box::new(request)), 256).into();
+        match stator_format::decode(&self.call(region, body).await?) {
+            Ok(Answer::AntiEntropy(response)) => Ok(*response),
+            Ok(Answer::Refused(reason)) => Err(self.failure(region, format!("cannot answer: {reason}"))),
+            Ok(_) | Err(_) => Err(self.unexpected(region)),
+        }
+    }
+
+    async fn call(&self, region: usize, body: Bytes) -> Result<Bytes, PassError> {
+        for timeout in TIMEOUTS {
+            self.exchanged_bytes.fetch_add(body.len() as u64, Ordering::Relaxed);
+            let reason = match self.node.regions().call(self.regions[region], body.clone(), timeout).await {
+                Ok(response) => {
+                    self.exchanged_bytes.fetch_add(response.len() as u64, Ordering::Relaxed);
+                    return Ok(response);
+                }
+                Err(RegionError::TimedOut(_)) => continue,
+                Err(RegionError::Unreachable(_, reason)) => format!("is unreachable: {reason}"),
+                Err(RegionError::Refused(_, reason)) => {
+                    format!("rejects the request ({reason}): if it runs an older release, upgrade it")
+                }
+            };
+            return Err(self.failure(region, reason));
+        }
+        Err(self.failure(region, "does not answer in time"))
+    }
+
+    /// Returns a watermark of the present: all regions have received each other's writes below it, except those that
+    /// bear an old version (expiries, and transactions that were already prepared).
+    pub async fn agree_on_watermark(&self) -> Result<u64, PassError> {
+        let floors = try_join_all(self.all().map(|region| async move {
+            match self.ask(region, Question::RaiseFloor).await? {
+                Response::Floor(floor_ms) => Ok(floor_ms),
+                _ => Err(self.unexpected(region)),
+            }
+        }));
+        let watermark_ms = floors.await?.into_iter().min().unwrap_or(0);
+        self.await_delivery().await?;
+        Ok(watermark_ms)
+    }
+
+    /// Waits until every change that any region made before this call has reached all the others.
+    pub async fn await_delivery(&self) -> Result<(), PassError> {
+        try_join_all(self.all().map(|region| self.await_delivery_from(region))).await.map(drop)
+    }
+
+    async fn await_delivery_from(&self, region: usize) -> Result<(), PassError> {
+        let (environment, deadline) = (self.node.environment(), self.node.deadline(DELIVERY_MAX));
+        let mut first: Option<Vec<Delivery>> = None;
+        while environment.clock.elapsed() < deadline.0 {
+            let Response::Deliveries(now) = self.ask(region, Question::Deliveries).await? else {
+                return Err(self.unexpected(region));
+            };
+            let first = first.get_or_insert_with(|| now.clone());
+            let is_delivered = |(first, now): (&Delivery, &Delivery)| now.delivered >= Some(first.last_change);
+            if first.len() == now.len() && first.iter().zip(&now).all(is_delivered) {
+                return Ok(());
+            }
+            environment.sleep(POLL_EVERY).await;
+        }
+        Err(PassError::Backlog(self.names[region].clone()))
+    }
+
+    pub async fn digest(&self, region: usize, read: ReadDigest) -> Result<Digest, PassError> {
+        match self.ask(region, Question::Digest(read)).await? {
+            Response::Digest(digest) => Ok(digest),
+            _ => Err(self.unexpected(region)),
+        }
+    }
+
+    pub async fn versions(&self, region: usize, read: ReadVersions) -> Result<Vec<Option<StoredVersion>>, PassError> {
+        let count = read.keys.len();
+        match self.ask(region, Question::Versions(read)).await? {
+            Response::Versions(versions) if versions.len() == count => Ok(versions),
+            _ => Err(self.unexpected(region)),
+        }
+    }
+
+    /// For each key, its version in each region.
+    pub async fn versions_everywhere(&self, keys: &[Key]) -> Result<Vec<Vec<Option<StoredVersion>>>, PassError> {
+        let mut by_key = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(KEYS_MAX) {
+            let read = |region| self.versions(region, ReadVersions { keys: keys.to_vec(), item_bytes_max: 0 });
+            let by_region = try_join_all(self.all().map(read)).await?;
+            by_key.extend((0..keys.len()).map(|at| by_region.iter().map(|stored| stored[at].clone()).collect()));
+        }
+        Ok(by_key)
+    }
+}
