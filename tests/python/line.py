@@ -16,6 +16,8 @@ class Line:
         self.port, self.target_port = port, target_port
         # Added to each way.
         self.delay_seconds = 0
+        # Both ways together.
+        self.bytes_passed = 0
         self._connections = set()
         self._loop = asyncio.new_event_loop()
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
@@ -71,5 +73,6 @@ class Line:
             if not chunk:
                 writer.write_eof()
                 return
+            self.bytes_passed += len(chunk)
             writer.write(chunk)
             await writer.drain()

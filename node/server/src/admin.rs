@@ -1,6 +1,7 @@
 //! Administration over the Unix socket in the data directory: whoever may open it and read the [`Token`] beside it administers the
 //! cluster. Some of the calls come through the clients' port, too: [`RemoteCalls`].
 
+mod anti_entropy;
 mod audit;
 mod authority;
 mod backups;

@@ -75,6 +75,7 @@ pub struct NodeSettings {
     pub tables_max: Option<u64>,
     pub throttling: stator_replica::Throttling,
     pub ttl_changes: TtlChanges,
+    pub anti_entropy: stator_controllers::AntiEntropySettings,
     pub authentication: Authentication,
     /// The first access key of a new cluster, if the operator chose it.
     pub root_key: Option<KeyPair>,
@@ -93,6 +94,7 @@ impl NodeSettings {
         settings.cluster.partitions_of_new_table = self.partitions;
         settings.cluster.tables_max = self.tables_max;
         settings.cluster.time_to_live_at_any_time = self.ttl_changes == TtlChanges::Unlimited;
+        settings.controllers.anti_entropy = self.anti_entropy;
         settings.consumers.policies_are_enforced = self.authentication == Authentication::Verify;
         settings.replica.request_tokens_bytes_max = usize::try_from(self.memory.0 / 4).unwrap_or(usize::MAX);
         settings.replica.throttling = self.throttling;

@@ -1,5 +1,6 @@
 //! The subcommands: two run a node, the others ask one, or load it.
 
+mod anti_entropy;
 mod audit;
 mod authority;
 mod backups;
@@ -41,7 +42,7 @@ pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
         Command::Nodes { command, target } => ask(nodes::run(command, target)),
         Command::Recover(settings) => ask(recover::run(settings)),
         Command::Clone(settings) => clone::run(&settings),
-        Command::Regions { command, target } => ask(regions::run(command, target)),
+        Command::Regions { command, target } => return ask(regions::run(command, target)),
         Command::JoinSecret { command, wanted, target } => ask(join_secret::run(command, wanted, target)),
         Command::Authority { command, target, json } => ask(authority::run(command, target, json)),
         Command::Status(settings) => return ask(status::run(settings)),

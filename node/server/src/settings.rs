@@ -1,6 +1,7 @@
 //! What an operator may choose. One definition serves flags, environment (`STATOR_...`) and the TOML file: see [`mod@file`].
 
 pub mod accelerator;
+pub mod anti_entropy;
 pub mod archive;
 pub mod audit;
 pub mod authority;
@@ -315,6 +316,8 @@ pub struct StartSettings {
     pub capacity: Capacity,
     #[command(flatten)]
     pub expiry: Expiry,
+    #[command(flatten)]
+    pub anti_entropy: anti_entropy::AntiEntropy,
     #[command(flatten)]
     pub archive: archive::ArchiveSettings,
     #[command(flatten)]

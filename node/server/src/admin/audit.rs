@@ -81,6 +81,11 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
             json!({ "tableName": call.table, "promise": promise, "forHttp": call.for_http })
         }),
         "ListConflicts" => of(body, |call: calls::ListConflictsRequest| json!({ "tableName": call.table })),
+        "StartVerification" => of(body, start_verification),
+        "DescribeVerification" | "ListDifferences" => {
+            of(body, |call: calls::TableRequest| json!({ "tableName": call.table }))
+        }
+        "ResolveDifferences" => of(body, resolve_differences),
         "BeginExport" => of(body, |call: calls::BeginExportRequest| json!({ "tableName": call.table })),
         "ReadExport" => {
             of(body, |call| json!({ "tableName": super::export::of(&call).ok().map(|of| of.request.table) }))
@@ -108,6 +113,15 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
         }
     }
     told
+}
+
+fn start_verification(call: calls::StartVerificationRequest) -> Value {
+    json!({ "tableName": call.table, "resolution": call.resolution().as_str_name() })
+}
+
+fn resolve_differences(call: calls::ResolveDifferencesRequest) -> Value {
+    let resolution = call.resolution().as_str_name();
+    json!({ "tableName": call.table, "resolution": resolution, "ids": call.ids.join(" "), "all": call.all })
 }
 
 fn restore(call: backups::RestoreTableRequest) -> Value {

@@ -47,7 +47,7 @@ pub(super) async fn of(
     Ok(reply)
 }
 
-fn key_json(schema: &KeySchema, key: &Key) -> String {
+pub(super) fn key_json(schema: &KeySchema, key: &Key) -> String {
     let attribute = |attribute: &KeyAttribute, part: &KeyPart| (attribute.name.clone(), part.to_value());
     let range = schema.range.iter().zip(&key.range).map(|(name, part)| attribute(name, part));
     let mut shown = Vec::new();

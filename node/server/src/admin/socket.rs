@@ -10,6 +10,7 @@ use stator_environment::BoxFuture;
 use stator_proto::{
     admin::{
         admin_server::AdminServer,
+        anti_entropy_server::{self, AntiEntropyServer},
         rescue_server::{self, RescueServer},
     },
     backups::backups_server::{self, BackupsServer},
@@ -61,6 +62,7 @@ impl Socket {
         let stopping = administration.stopping.clone();
         let (node, audit) = (administration.node.clone(), administration.audit.clone());
         let backups = BackupsServer::new(Backups(administration.clone()));
+        let anti_entropy = AntiEntropyServer::new(super::anti_entropy::AntiEntropy(administration.clone()));
         let (admin, rescue) = (AdminServer::from_arc(administration), RescueServer::new(Rescue(node.clone())));
         Socket::listen(path, stopping, move |call| match token.check(call.headers()) {
             checked if is_for(rescue_server::SERVICE_NAME, &call) => {
@@ -68,6 +70,9 @@ impl Socket {
             }
             checked if is_for(backups_server::SERVICE_NAME, &call) => {
                 Box::pin(audit::answer((node.clone(), audit.clone()), backups.clone(), checked, call))
+            }
+            checked if is_for(anti_entropy_server::SERVICE_NAME, &call) => {
+                Box::pin(audit::answer((node.clone(), audit.clone()), anti_entropy.clone(), checked, call))
             }
             checked => Box::pin(audit::answer((node.clone(), audit.clone()), admin.clone(), checked, call)),
         })

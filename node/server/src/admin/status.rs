@@ -1,6 +1,6 @@
 //! The cluster's state, gathered from the catalog and from what each node that lives says of itself.
 
-use super::{Administration, backups};
+use super::{Administration, anti_entropy, backups};
 use crate::{health, show};
 use futures::future::join_all;
 use stator_accelerator::Figures;
@@ -46,6 +46,8 @@ impl Administration {
             .filter(|partition| partition.id != PartitionId::CATALOG)
             .map(|partition| seen.partition(&catalog, partition))
             .collect();
+        let verifications = anti_entropy::verifications(&catalog, self.environment.clock.wall_ms());
+        let of_regions = anti_entropy::warnings(&verifications, &self.data);
         StatusReply {
             cluster_id: cluster.map(|cluster| crate::identity::cluster_name(cluster.cluster_id)).unwrap_or_default(),
             region: cluster.map(|cluster| cluster.region.clone()).unwrap_or_default(),
@@ -61,7 +63,8 @@ impl Administration {
             uptime_seconds: self.environment.clock.elapsed().saturating_sub(self.started).as_secs(),
             nodes: catalog.joined_nodes().map(|node| seen.node(&catalog, node, &self.node.impairments)).collect(),
             tables: catalog.tables().map(|description| seen.table(&catalog, description, &partitions)).collect(),
-            warnings: [of_archive, self.warnings(&catalog)].concat(),
+            warnings: [of_regions, of_archive, self.warnings(&catalog)].concat(),
+            verifications,
             archive: backups::health::place(&self.archive, &catalog),
             failing_functions: health::failing_functions(&catalog),
             without_majority: NoMajority::seen_by(&self.node)

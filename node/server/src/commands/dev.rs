@@ -58,6 +58,7 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
         tables_max: None,
         throttling: settings.capacity.throttling.into(),
         ttl_changes: settings.expiry.ttl_changes,
+        anti_entropy: Default::default(),
         authentication: Authentication::Anyone,
         root_key: None,
         allowed_origins: settings.browsers.allow_origin,

@@ -1,6 +1,9 @@
 //! `stator regions`: links with other clusters.
 
-use super::connection::{connect, told};
+use super::{
+    anti_entropy,
+    connection::{connect, told},
+};
 use crate::{
     error::ServerError,
     settings::{Target, regions::RegionsCommand, secret},
@@ -11,9 +14,9 @@ use stator_proto::admin::{
     AddRegionReply, AddRegionRequest, Conflict, LinkedRegion, ListConflictsRequest, ListKeysRequest, ListRegionsReply,
     ListRegionsRequest, RegionSecretRequest, RemoveRegionRequest, WrittenVersion,
 };
-use std::time::Duration;
+use std::{process::ExitCode, time::Duration};
 
-pub async fn run(command: RegionsCommand, target: Target) -> Result<(), ServerError> {
+pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, ServerError> {
     match command {
         RegionsCommand::Secret { expires, with_keys } => {
             let lifetime_ms = u64::try_from(expires.as_millis()).unwrap_or(u64::MAX);
@@ -46,6 +49,9 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<(), ServerEr
             let request = ListConflictsRequest { table, with_items: values, ..ListConflictsRequest::default() };
             conflicts(target, request, follow, json).await?;
         }
+        RegionsCommand::Verify(wanted) => return anti_entropy::verify(wanted, &target).await,
+        RegionsCommand::Differences { table, json } => anti_entropy::differences(table, json, &target).await?,
+        RegionsCommand::Resolve(wanted) => anti_entropy::resolve(wanted, &target).await?,
         RegionsCommand::Remove { name } => {
             let asked = connect(&target).await?.remove_region(RemoveRegionRequest { name: name.clone() }).await;
             let reply = asked.map_err(told)?.into_inner();
@@ -70,7 +76,7 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<(), ServerEr
             }
         }
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 /// How often a node is asked for new conflicts.

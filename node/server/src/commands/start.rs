@@ -77,6 +77,7 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
         tables_max: settings.tables_max,
         throttling: settings.capacity.throttling.into(),
         ttl_changes: settings.expiry.ttl_changes,
+        anti_entropy: settings.anti_entropy.into(),
         authentication: Authentication::Verify,
         root_key: secret::root_key(settings.root_access_key, settings.root_secret_key_file.as_deref())?,
         tls,

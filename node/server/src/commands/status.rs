@@ -106,6 +106,7 @@ fn print(status: &StatusReply, with_partitions: bool) {
         ));
     }
     show::line(&archive(status.archive.as_ref()));
+    status.verifications.iter().for_each(|table| show::line(&super::anti_entropy::status_line(table)));
     let from_memory = status.from_memory.unwrap_or_default();
     let reads = from_memory.hits + from_memory.misses;
     if let Some(percent) = (from_memory.hits * 100).checked_div(reads) {
@@ -228,6 +229,7 @@ fn as_json(status: &StatusReply) -> Value {
         "nodes": nodes.collect::<Vec<_>>(), "tables": tables.collect::<Vec<_>>(),
         "partitions": partitions.collect::<Vec<_>>(), "failing_functions": failing.collect::<Vec<_>>(),
         "archive": archive,
+        "anti_entropy": status.verifications.iter().map(super::anti_entropy::status_json).collect::<Vec<_>>(),
         "storage": {
             "log_bytes": storage.log_bytes, "rows_bytes": storage.rows_bytes, "free_bytes": storage.free_bytes,
             "cache_bytes": storage.cache_bytes, "write_buffers_bytes": storage.write_buffers_bytes,

@@ -1,6 +1,6 @@
 //! What `stator regions` takes.
 
-use super::{host_and_port, lifetime};
+use super::{anti_entropy, host_and_port, lifetime};
 use clap::Subcommand;
 use std::{path::PathBuf, time::Duration};
 
@@ -46,6 +46,17 @@ pub enum RegionsCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Compares a global table between its regions now, and repairs the differences that versions decide
+    Verify(anti_entropy::Verify),
+    /// Lists the items that differ between regions and wait for your choice
+    Differences {
+        table: String,
+        /// For programs
+        #[arg(long)]
+        json: bool,
+    },
+    /// Keeps or deletes such items in all regions
+    Resolve(anti_entropy::Resolve),
     /// Has this cluster and that region forget each other
     Remove { name: String },
 }

@@ -1,0 +1,200 @@
+//! `stator regions verify`, `differences` and `resolve` as the node answers them, and their part of the status.
+
+use super::{Administration, CHANGE_MAX, conflicts::key_json, refused};
+use crate::show;
+use stator_catalog::{
+    Catalog, Outcome, TableDescription,
+    anti_entropy::{ANTI_ENTROPY_FORMAT, Pass, PassChange, Resolution, STALLED_MS_MAX, TablePasses, is_replicated},
+};
+use stator_item::RegionId;
+use stator_proto::admin::{
+    self as calls, Difference, ListDifferencesReply, ResolveDifferencesReply, ResolveDifferencesRequest,
+    StartVerificationReply, StartVerificationRequest, TableRequest, Verification, anti_entropy_server,
+};
+use std::{path::Path, sync::Arc};
+use tonic::{Request, Response, Status};
+
+/// A scheduled pass may start between reading the next number and using it.
+const START_ATTEMPTS_MAX: usize = 5;
+
+pub(super) struct AntiEntropy(pub Arc<Administration>);
+
+type Answer<T> = Result<Response<T>, Status>;
+
+/// A global table as the catalog's leader knows it.
+struct Found {
+    catalog: Arc<Catalog>,
+    table: Arc<TableDescription>,
+    passes: Arc<TablePasses>,
+}
+
+impl AntiEntropy {
+    async fn find(&self, name: &str) -> Result<Found, Status> {
+        let node = &self.0.node;
+        let catalog = node.fresh_catalog(node.deadline(CHANGE_MAX)).await;
+        let catalog = catalog.ok_or_else(|| super::unavailable(node, "the catalog has no leader now".to_owned()))?;
+        let table = catalog.table(name).ok_or_else(|| Status::not_found(format!("there is no table {name}")))?.clone();
+        if !is_replicated(&catalog, table.id) {
+            return Err(Status::failed_precondition(format!("{name} has no replica in another region")));
+        }
+        if catalog.format() < ANTI_ENTROPY_FORMAT {
+            return Err(Status::failed_precondition(
+                "some nodes of this region run an older release without anti-entropy: upgrade them first",
+            ));
+        }
+        let passes = catalog.anti_entropy.tables.get(&table.id).cloned().unwrap_or_default();
+        Ok(Found { catalog, table, passes })
+    }
+}
+
+#[tonic::async_trait]
+impl anti_entropy_server::AntiEntropy for AntiEntropy {
+    async fn start_verification(&self, request: Request<StartVerificationRequest>) -> Answer<StartVerificationReply> {
+        let (request, node) = (request.into_inner(), &self.0.node);
+        for _ in 0..START_ATTEMPTS_MAX {
+            let Found { table, passes, .. } = self.find(&request.table).await?;
+            let number = passes.next_number();
+            let start = PassChange::Start { number, resolution: resolution(request.resolution()) };
+            let outcome = node.change(start.of(table.id), node.deadline(CHANGE_MAX)).await;
+            if outcome.map_err(|error| refused(&error))? != Outcome::Unchanged {
+                return Ok(Response::new(StartVerificationReply { pass: number }));
+            }
+        }
+        Err(Status::aborted("other passes over the table keep starting: try again"))
+    }
+
+    async fn describe_verification(&self, request: Request<TableRequest>) -> Answer<Verification> {
+        let Found { table, passes, .. } = self.find(&request.into_inner().table).await?;
+        Ok(Response::new(verification(&table.name, &passes, self.0.environment.clock.wall_ms())))
+    }
+
+    async fn list_differences(&self, request: Request<TableRequest>) -> Answer<ListDifferencesReply> {
+        let Found { catalog, table, passes } = self.find(&request.into_inner().table).await?;
+        let name = |region: &RegionId| {
+            let replica = catalog.regions().table(table.id).and_then(|global| global.replicas.get(region));
+            replica.map_or_else(|| region.to_string(), |replica| replica.region.clone())
+        };
+        let differences = passes.undecided().into_values().map(|item| Difference {
+            id: id_text(item.id),
+            key: key_json(&table.key, &item.key),
+            written_ms: item.version.wall_ms,
+            regions: item.holders.iter().map(name).collect(),
+            contents_differ: item.contents_differ,
+        });
+        let mut differences: Vec<Difference> = differences.collect();
+        differences.sort_by(|one, other| one.key.cmp(&other.key));
+        let unlisted = passes.undecided_count().saturating_sub(differences.len() as u64);
+        Ok(Response::new(ListDifferencesReply { differences, unlisted }))
+    }
+
+    async fn resolve_differences(
+        &self,
+        request: Request<ResolveDifferencesRequest>,
+    ) -> Answer<ResolveDifferencesReply> {
+        let request = request.into_inner();
+        let chosen =
+            resolution(request.resolution()).ok_or_else(|| Status::invalid_argument("choose keep or delete"))?;
+        let Found { table, passes, .. } = self.find(&request.table).await?;
+        let mut items: Vec<_> = passes.undecided().into_values().cloned().collect();
+        if let Some(id) = request.ids.iter().find(|id| !items.iter().any(|item| id_text(item.id) == **id)) {
+            let name = &table.name;
+            return Err(Status::not_found(format!("no item {id} is listed: see `stator regions differences {name}`")));
+        }
+        items.retain(|item| request.all || request.ids.contains(&id_text(item.id)));
+        let count = items.len();
+        let changed = stator_regions::anti_entropy::resolve(&self.0.node, table.id, items, chosen).await;
+        let changed = changed.map_err(|error| {
+            Status::unavailable(format!("{error}. Some items may be resolved already: list them again, then retry"))
+        })?;
+        let catalog = self.0.node.catalog();
+        Ok(Response::new(ResolveDifferencesReply {
+            resolved: (count - changed.len()) as u64,
+            changed_ids: changed.into_iter().map(id_text).collect(),
+            undecided: catalog.anti_entropy.tables.get(&table.id).map_or(0, |passes| passes.undecided_count()),
+        }))
+    }
+}
+
+fn resolution(chosen: calls::Resolution) -> Option<Resolution> {
+    match chosen {
+        calls::Resolution::Unspecified => None,
+        calls::Resolution::Keep => Some(Resolution::Keep),
+        calls::Resolution::Delete => Some(Resolution::Delete),
+    }
+}
+
+fn id_text(id: u64) -> String {
+    format!("{id:016x}")
+}
+
+fn verification(table: &str, passes: &TablePasses, now_ms: u64) -> Verification {
+    let shown = |pass: &Pass, share_done| calls::Pass {
+        number: pass.number,
+        started_ms: pass.started_ms,
+        watermark_ms: pass.watermark_ms,
+        share_done,
+        compared: pass.counts.compared,
+        too_new: pass.counts.too_new,
+        repaired: pass.counts.repaired,
+        undecided: pass.counts.undecided,
+        resolved: pass.counts.resolved,
+        tombstones_dropped: pass.counts.tombstones_dropped,
+        exchanged_bytes: pass.counts.exchanged_bytes,
+        problem: pass.problem.clone().unwrap_or_default(),
+        step: pass.step,
+    };
+    Verification {
+        table: table.to_owned(),
+        running: passes.running.as_ref().map(|pass| shown(pass, pass.share_done())),
+        finished: passes.finished.as_ref().map(|pass| shown(pass, 1.0)),
+        undecided: passes.undecided_count(),
+        stalled_ms: passes.stalled_ms(now_ms),
+    }
+}
+
+/// The passes over every global table.
+pub(super) fn verifications(catalog: &Catalog, now_ms: u64) -> Vec<Verification> {
+    let tables = catalog.anti_entropy.tables.iter();
+    tables
+        .filter_map(|(table, passes)| Some(verification(&catalog.table_by_id(*table)?.name, passes, now_ms)))
+        .collect()
+}
+
+/// The findings that need an operator, as `stator status` shows them.
+pub(super) fn warnings(verifications: &[Verification], data: &Path) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for Verification { table, running, undecided, stalled_ms, .. } in verifications {
+        if *undecided > 0 {
+            let (count, lists) =
+                (show::count(*undecided), show::command(&format!("regions differences {table}"), data));
+            warnings.push(format!(
+                "table {table} differs between regions in {count} of its items: {lists} lists them for you to keep or \
+                 delete"
+            ));
+        }
+        if let Some(pass) = running.as_ref().filter(|_| *stalled_ms > STALLED_MS_MAX) {
+            let problem = if pass.problem.is_empty() { "read the log of the catalog's leader" } else { &pass.problem };
+            warnings.push(format!(
+                "table {table} cannot be compared between regions for {}, so its tombstones accumulate: {problem}",
+                show::duration(*stalled_ms)
+            ));
+        }
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pass_that_is_stalled_for_a_day_gives_a_warning_with_its_problem() {
+        let pass = Pass { problem: Some("region eu rejects the request".to_owned()), ..Pass::default() };
+        let passes = TablePasses { running: Some(pass), finished: None, progress_ms: 1_000 };
+        let at = |now_ms| warnings(&[verification("orders", &passes, now_ms)], Path::new("/data"));
+        assert_eq!(at(1_000 + STALLED_MS_MAX), Vec::<String>::new());
+        let expected = "table orders cannot be compared between regions for 1d 1h, so its tombstones accumulate: \
+                        region eu rejects the request";
+        assert_eq!(at(3_601_000 + STALLED_MS_MAX), [expected]);
+    }
+}

@@ -1,0 +1,124 @@
+"""`stator regions verify`, `differences` and `resolve` with two real regions."""
+
+import json
+import shutil
+import subprocess
+
+import pytest
+
+import cluster as clusters
+import two_regions
+from cluster import wait_until
+from region import Region
+from two_regions import TABLE
+
+ALL_REPAIRED, SOME_UNDECIDED = 3, 4
+
+
+def stator(region, *words):
+    command = [clusters.binary(), *words, "--data", str(region.node.data)]
+    return subprocess.run(command, capture_output=True, text=True, timeout=180)
+
+
+def verify(region, *more):
+    done = stator(region, "regions", "verify", TABLE, "--json", *more)
+    assert done.stdout, done.stderr
+    return done.returncode, json.loads(done.stdout)
+
+
+def key(name):
+    return {"writer": {"S": name}, "number": {"N": "0"}}
+
+
+def put(region, name, value):
+    region.cluster.client().put_item(TableName=TABLE, Item=key(name) | {"value": {"S": value}})
+
+
+def items(region):
+    found = region.cluster.client().scan(TableName=TABLE, ConsistentRead=True)["Items"]
+    return {item["writer"]["S"]: item["value"]["S"] for item in found}
+
+
+def await_delivery(region):
+    def is_delivered():
+        (other,) = region.node.ask("regions", "list")["regions"]
+        return other["answers"] and other["waiting_changes"] == other["unknown_partitions"] == 0
+
+    wait_until(is_delivered, what=f"the delivery of the writes of {region.name}")
+
+
+@pytest.fixture
+def start(tmp_path):
+    """Starts two linked regions with different partition counts, and a global table."""
+    regions = []
+
+    def start(*more_away):
+        regions.append(Region(tmp_path / "home", "us-east-1", "--partitions", "3"))
+        regions.append(Region(tmp_path / "away", "eu-west-1", "--partitions", "2", *more_away))
+        for region in regions:
+            region.node.log.parent.mkdir()
+            region.client = region.cluster.client
+            clusters.start(region.cluster)
+        assert regions[0].link(regions[1]) == "linked with eu-west-1"
+        two_regions.make_table(*regions)
+        return regions
+
+    yield start
+    for region in regions:
+        region.cluster.kill()
+
+
+def test_verify_after_a_rollback_repairs_by_version_and_leaves_the_rest_to_the_operator(start, tmp_path):
+    home, away = start()
+    for name in ("same", "updated", "deleted"):
+        put(home, name, "old")
+    wait_until(lambda: verify(home)[1]["compared"] == 3, what="a watermark above the writes")
+    status, report = verify(away)
+    assert (status, report["result"], report["compared"]) == (0, "equal", 3)
+
+    # The second region goes back to a copy of its disk, and so loses writes that it has acknowledged.
+    away.node.stop()
+    shutil.copytree(away.node.data, tmp_path / "copy")
+    away.node.start().wait_ready()
+    for name in ("updated", "keep", "drop", "bulk"):
+        put(home, name, "new")
+    home.client().delete_item(TableName=TABLE, Key=key("deleted"))
+    await_delivery(home)
+    away.node.stop()
+    shutil.rmtree(away.node.data)
+    (tmp_path / "copy").rename(away.node.data)
+    away.node.start().wait_ready()
+    assert items(away) == {"same": "old", "updated": "old", "deleted": "old"}
+
+    status, report = verify(home)
+    assert (status, report["repaired"], report["undecided"]) == (SOME_UNDECIDED, 2, 3)
+    assert items(away) == {"same": "old", "updated": "new"} and len(items(home)) == 5
+    shown = stator(home, "status")
+    assert shown.returncode == clusters.DEGRADED and f"table {TABLE} differs between regions in 3" in shown.stdout
+    assert "differences: 2 repaired, 3 undecided" in shown.stdout
+    assert home.cluster.metric(f'stator_anti_entropy_undecided_items{{table="{TABLE}"}}') == 3
+    assert home.cluster.metric("stator_anti_entropy_differences_total") == 5
+
+    listed = {one["key"]["writer"]["S"]: one for one in home.node.ask("regions", "differences", TABLE)["differences"]}
+    assert sorted(listed) == ["bulk", "drop", "keep"] and all(one["regions"] == [home.name] for one in listed.values())
+    assert "only in us-east-1" in home.run("differences", TABLE)
+    assert "no item 123 is listed" in home.run("resolve", TABLE, "delete", "123")
+    assert home.run("resolve", TABLE, "keep", listed["keep"]["id"]) == "1 kept, 2 still undecided"
+    assert home.run("resolve", TABLE, "delete", listed["drop"]["id"]) == "1 deleted, 1 still undecided"
+    status, report = verify(away, "--resolve", "keep")
+    assert (status, report["resolved"]) == (ALL_REPAIRED, 1)
+
+    assert stator(home, "status").returncode == 0
+    done = stator(home, "regions", "verify", TABLE)
+    assert done.returncode == 0 and done.stdout.startswith(f"{TABLE}: no differences\n")
+    assert items(home) == items(away) == {"same": "old", "updated": "new", "keep": "new", "bulk": "new"}
+
+
+def test_verify_with_a_region_on_the_old_format_fails_and_names_it(start):
+    home, away = start("--format", "4")
+    problem = "region eu-west-1 cannot answer: some of its nodes run an older release"
+    wait_until(lambda: problem in stator(home, "status").stdout, what="the problem in the status")
+    done = stator(home, "regions", "verify", TABLE, "--timeout", "1s")
+    assert done.returncode == 1 and "the pass makes no progress" in done.stderr
+    assert "upgrade them first" in away.run("verify", TABLE)
+    assert "there is no table missing" in home.run("verify", "missing")
