@@ -120,6 +120,7 @@ impl Cluster {
     ) -> Arc<Cluster> {
         let (removes, is_admitting, machines) = Default::default();
         let stores = Stores::new(world.clone());
+        let settings = crate::regions::anti_entropy::with_frequent_passes(settings);
         Arc::new(Cluster { world, wires, place, stores, settings, flush_most, removes, is_admitting, machines })
     }
 

@@ -1,6 +1,7 @@
 //! A table in several regions, written in all of them while lines are cut, nodes die and clocks are wrong. Healed and quiet, every region
 //! has the same items, and what only one region writes is as that one left it.
 
+pub(crate) mod anti_entropy;
 pub(crate) mod neighbour;
 pub(crate) mod troubles;
 
@@ -327,6 +328,7 @@ async fn judge(regions: &Regions, seed: u64) -> Result<(), String> {
     set?;
     let items = regions.equal_items().await?;
     regions.equal_settings(&items).await?;
+    anti_entropy::await_passes(regions, "table").await?;
     let left: Vec<(String, u64)> = [one, two, three].into_iter().flatten().collect();
     if left.is_empty() {
         return Err("no client is sure of anything: nothing is known".to_owned());
@@ -354,5 +356,7 @@ fn play_with_settings(
     settings: &AllSettings,
     judge: impl AsyncFnOnce(&Regions) -> Result<(), String>,
 ) -> Played {
+    let judge =
+        async |regions: &Regions| judge(regions).await.and_then(|()| anti_entropy::check_no_differences(regions));
     Played { moments: 1, broken: runtime(seed).block_on(unfold(seed, settings, judge)).err().into_iter().collect() }
 }

@@ -130,6 +130,12 @@ schedules! {
     REGION_CATCHES_UP = "region-catches-up", crate::regions::troubles::catches_up;
     /// Items are deleted shortly before all regions stop writing. Their tombstones go all the same.
     REGIONS_FALL_SILENT = "regions-fall-silent", crate::regions::troubles::fall_silent;
+    /// A region misses writes on purpose. Anti-entropy repairs or reports them while its coordinator is killed.
+    REGION_LOSES_WRITES = "region-loses-writes", crate::regions::troubles::anti_entropy::loses_writes;
+    /// Expiries, which bear old versions, are delayed while passes run. Anti-entropy finds no difference.
+    REGION_EXPIRIES_IN_FLIGHT = "region-expiries-in-flight", crate::regions::troubles::anti_entropy::expiries_in_flight;
+    /// Other regions cannot read the requests of a pass. It reports that, and completes after their upgrade.
+    REGION_OLDER_RELEASE = "region-older-release", crate::regions::troubles::anti_entropy::older_release;
     /// A leader ends in order while all others have just started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a group that sleeps hands over, and nobody hears its successor ask for votes.

@@ -3,7 +3,7 @@
 //! The workload's judge needs to know nothing of regions. A write of the other region takes effect here at some later moment, or never if
 //! it loses: exactly what a history says of a write whose outcome is unknown.
 
-use super::{NAMES, Regions, place};
+use super::{NAMES, Regions, anti_entropy, place};
 use crate::{
     client::{Client, LOOK_EVERY, LOOKS_MAX, scan},
     cluster::Cluster,
@@ -108,8 +108,11 @@ impl Neighbour {
         Err(format!("the regions never become equal: {}", lone.unwrap_or_default()))
     }
 
-    /// Waits until the rows there are sound: its global indexes follow a little later.
+    /// Checks that anti-entropy finds nothing, and waits until the rows there are sound: its global indexes follow a
+    /// little later.
     pub async fn check(&self) -> Result<(), String> {
+        anti_entropy::await_passes(&self.regions, &self.table).await?;
+        anti_entropy::check_no_differences(&self.regions)?;
         for _ in 0..LOOKS_MAX {
             if damage(self.there()).is_empty() {
                 return Ok(());

@@ -1,5 +1,7 @@
 //! Schedules for regions: troubles after which it is known what every region has to have.
 
+pub(crate) mod anti_entropy;
+
 use super::{BEFORE, HOURS_MS, NAMES, Regions, play_with, play_with_settings};
 use crate::{
     faults::heal,
