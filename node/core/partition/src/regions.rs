@@ -58,7 +58,8 @@ pub struct Replicate {
     pub region: RegionId,
     /// The others. None: from now on the table lies in this region alone.
     pub to: BTreeSet<RegionId>,
-    /// Regions that have left without a farewell. What they wrote may be in some of the others only, so these give each other all they have.
+    /// Regions that have left. Some of their writes may have reached only some of the others, so these copy all their
+    /// items to each other.
     pub lost: BTreeSet<RegionId>,
 }
 

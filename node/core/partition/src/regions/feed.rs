@@ -3,14 +3,14 @@
 
 use super::{
     ItemVersion,
-    feeds::{SentTo, no_such_feed},
+    feeds::{Regions, SentTo, no_such_feed},
     is_of, tombstones, version_of,
 };
 use crate::{
     change_log::changes_after,
     command::{Answer, Read, answered},
     global_indexes::Backfill,
-    items::{key_of_record, key_of_row},
+    items::{item_row_key, key_of_record, key_of_row},
     reply::{Refusal, Reply},
     rows::{Direction, FamilyKind, ReadError, ReadRows, TOMBSTONES, visit_until},
     state::{PartitionState, ReadState},
@@ -19,7 +19,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
 use stator_changelog::{ChangeRecord, ChangedBy, SequenceNumber};
-use stator_item::{IndexNumber, RegionId, key, row};
+use stator_item::{IndexNumber, Key, RegionId, Timestamp, key, row};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
 /// Stored bytes of items in one page of a copy.
@@ -83,7 +83,7 @@ fn read(
     let after = asked.after.unwrap_or(sent.cursor).max(sent.cursor);
     let records = changes_after(after, asked.bytes_max, state, rows)?;
     let up_to = records.last().map_or(after, |record| record.sequence);
-    let mut items = written_here(own, table, &records)?;
+    let mut items = items_to_send((own, regions), table, &records, rows)?;
     let copied = match &asked.copied {
         Some((copy, copied)) if *copy == sent.copy => copied.clone().max(sent.copied.clone()),
         _ => sent.copied.clone(),
@@ -107,21 +107,53 @@ fn read(
     }))
 }
 
-/// Each item that was written in this region, as its last write here has left it. What other regions write they send themselves.
-fn written_here(
-    own: RegionId,
+/// The newest version of each item in `records` that no other region will send: the writes of this region, and those of
+/// regions that have left. A write of such a region can arrive after the copy that its departure started.
+fn items_to_send(
+    (own, regions): (RegionId, &Regions),
     table: &TableDescription,
     records: &[ChangeRecord],
+    rows: &dyn ReadRows,
 ) -> Result<Vec<ItemVersion>, ReadError> {
     let mut items = BTreeMap::new();
-    for record in records.iter().filter(|record| is_of(own, record.timestamp)) {
-        let key = key_of_record(table, record)?;
+    for record in records {
         let version = version_of(own, record.timestamp);
         // An item that expired here is deleted elsewhere by nobody in particular.
         let by = ChangedBy::at(record.by.hops());
-        items.insert(key.clone(), ItemVersion { key, version, item: record.new_image.clone(), by });
+        if is_of(own, version) {
+            let key = key_of_record(table, record)?;
+            items.insert(key.clone(), ItemVersion { key, version, item: record.new_image.clone(), by });
+        } else if is_orphaned(own, regions, version) {
+            // The watermark does not cover this write, so an outdated image could bring a deleted item back.
+            let current = current_version(own, table, &key_of_record(table, record)?, rows)?;
+            if let Some(item) = current.filter(|item| item.version == version) {
+                items.insert(item.key.clone(), ItemVersion { by, ..item });
+            }
+        }
     }
     Ok(items.into_values().collect())
+}
+
+/// Whether `version` was written by another region that has no replica any more.
+fn is_orphaned(own: RegionId, regions: &Regions, version: Timestamp) -> bool {
+    !is_of(own, version) && regions.sent_to(RegionId(version.node)).is_none()
+}
+
+/// The item with that key, or its tombstone.
+fn current_version(
+    own: RegionId,
+    table: &TableDescription,
+    key: &Key,
+    rows: &dyn ReadRows,
+) -> Result<Option<ItemVersion>, ReadError> {
+    let item_key = item_row_key(table, key);
+    let tombstone_key = tombstones::row_key(&item_key);
+    for row_key in [item_key, tombstone_key] {
+        if let Some(stored) = rows.get(&row_key)? {
+            return item_of_row(own, table, &row_key, &stored).map(Some);
+        }
+    }
+    Ok(None)
 }
 
 /// Adds the next page of a copy: items, then tombstones. Returns how far it has come.
@@ -145,8 +177,10 @@ fn copy(
         }
         visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
             let item = item_of_row(own, table, row_key, stored)?;
-            // What another region wrote it has sent itself, but for what was there before a replica.
-            let is_sent_here = is_of(own, item.version) && item.version.wall_ms >= sent.copied_from_ms;
+            // The tombstone of an expiry has its item's old version, so its time does not show whether it was sent.
+            let may_be_unsent = item.item.is_none() || item.version.wall_ms >= sent.copied_from_ms;
+            let is_sent_here =
+                is_of(own, item.version) && may_be_unsent || is_orphaned(own, &state.parts.regions, item.version);
             if sent.copied_from_ms == 0 || is_sent_here {
                 items.push(item);
             }

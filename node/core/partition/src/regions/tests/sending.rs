@@ -202,3 +202,37 @@ fn what_was_there_before_the_regions_is_copied_as_this_ones() {
     tell(&mut leader, lies_in(1, &[ONE], &[]));
     assert_eq!(ask(&leader, next_for(ONE)).items, [written("put a=1", 2_000, OWN)]);
 }
+
+#[test]
+fn a_copy_in_place_of_the_log_has_the_expiry_of_an_item_from_before_the_watermark() {
+    let time_to_live = TimeToLive { attribute: "t".to_owned(), status: TimeToLiveStatus::Enabled, changed_ms: 0 };
+    let mut leader = Leader::of(TableDescription { time_to_live: Some(time_to_live), ..table(false, false) });
+    join(&mut leader);
+    write_at(&mut leader, 2_000, "put a=1 t=5");
+    advance(&mut leader, ONE, 1, Some(3_000), Backfill::Done);
+    let due = own_rows(&leader.replica, EXPIRIES);
+    tell(&mut leader, Expire { due, window: Window::at(9_000) });
+    let expiry = ask(&leader, next_for(ONE)).items;
+    leader.replica.state.progress.change_bytes = 2 * LOG_BYTES_MAX;
+    tell(&mut leader, ReleaseLog { region: ONE });
+    let feed = *ask(&leader, next_for(ONE));
+    assert_eq!((feed.after.0, expiry.len()), (2, 1), "the record of the expiry is not sent any more");
+    assert_eq!(feed.items, expiry);
+}
+
+#[test]
+fn writes_of_a_departed_region_that_arrive_after_the_copy_are_forwarded_unless_overwritten() {
+    let mut leader = joined();
+    tell(&mut leader, lies_in(2, &[ONE], &[OTHER]));
+    advance(&mut leader, ONE, 0, Some(3_000), Backfill::Done);
+    let late =
+        [("put a=1", 1_001), ("delete a=2", 1_002), ("put a=3", 1_003)].map(|(line, ms)| written(line, ms, OTHER));
+    tell(&mut leader, Merge { items: late.to_vec() });
+    tell(&mut leader, Merge { items: vec![written("delete a=3", 2_000, ONE)] });
+    assert_eq!(by_version(ask(&leader, next_for(ONE)).items), late[..2]);
+
+    leader.replica.state.progress.change_bytes = 2 * LOG_BYTES_MAX;
+    tell(&mut leader, ReleaseLog { region: ONE });
+    let feed = *ask(&leader, next_for(ONE));
+    assert_eq!((feed.after.0, by_version(feed.items)), (4, late[..2].to_vec()), "a copy has them, too");
+}
