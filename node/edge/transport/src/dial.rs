@@ -1,10 +1,10 @@
 //! Connections to other nodes: TCP, TLS, HTTP/2.
 
-use crate::lane::{HTTP_FRAME_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, WINDOW_BYTES};
+use crate::lane::{HTTP_FRAME_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, REGION_KEEP_ALIVE_TIMEOUT, WINDOW_BYTES};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader},
     net::{TcpStream, lookup_host},
@@ -17,7 +17,7 @@ pub(crate) struct Demand(pub Arc<ClientConfig>, pub ServerName<'static>);
 /// A connection to HOST:PORT that ends for good when it ends: it is never opened again by itself.
 pub(crate) async fn dial(Demand(config, name): Demand, address: &str) -> io::Result<Channel> {
     let stream = connect(address).await?;
-    channel(tokio_rustls::TlsConnector::from(config).connect(name, stream).await?).await
+    channel(tokio_rustls::TlsConnector::from(config).connect(name, stream).await?, KEEP_ALIVE_TIMEOUT).await
 }
 
 /// The same to a node that may not know this one's authority. TLS says so only after the handshake, and what is written meanwhile would have
@@ -28,7 +28,7 @@ pub(crate) async fn dial_foreign(Demand(config, name): Demand, address: &str) ->
     if stream.fill_buf().await?.is_empty() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    channel(stream).await
+    channel(stream, REGION_KEEP_ALIVE_TIMEOUT).await
 }
 
 async fn connect(address: &str) -> io::Result<TcpStream> {
@@ -45,7 +45,10 @@ async fn connect(address: &str) -> io::Result<TcpStream> {
     Err(failure.unwrap_or_else(|| io::Error::other("the name has no address")))
 }
 
-async fn channel(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<Channel> {
+async fn channel(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    keep_alive_timeout: Duration,
+) -> io::Result<Channel> {
     let mut stream = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_: tonic::codegen::http::Uri| {
         let stream = stream.take();
@@ -54,7 +57,7 @@ async fn channel(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -
     // The name is of no consequence: the connection stands already.
     Endpoint::from_static("http://node.stator")
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+        .keep_alive_timeout(keep_alive_timeout)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)

@@ -106,6 +106,8 @@ pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
 pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection whose ping is not answered for this long is dead.
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The same between regions. Their links can be slow, and a ping waits behind the data that was sent before it.
+pub(crate) const REGION_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// What HTTP/2 lets travel unacknowledged on one link: more than a batch, or large ones would stutter.
 pub(crate) const WINDOW_BYTES: u32 = 4 << 20;
 /// Large HTTP/2 frames: fewer headers and fewer turns of the loop for a batch.

@@ -44,14 +44,27 @@ pub(crate) struct Connection {
     stay: Option<Fuse<BoxFuture<'static, ()>>>,
 }
 
-/// Accepts until the node stops; the connections come out of the stream.
-pub(crate) fn accept(local: &Arc<Local>, listener: TcpListener) -> impl Stream<Item = io::Result<Connection>> + use<> {
-    let (sender, receiver) = mpsc::channel(64);
-    local.environment.tasks.spawn("accept", Box::pin(accept_all(local.clone(), listener, sender)));
-    stream::unfold(receiver, |mut receiver| async { receiver.recv().await.map(|next| (Ok(next), receiver)) })
+/// The queues of proven connections, one for each gRPC server.
+#[derive(Clone)]
+struct Ready {
+    regions: mpsc::Sender<Connection>,
+    others: mpsc::Sender<Connection>,
 }
 
-async fn accept_all(local: Arc<Local>, listener: TcpListener, ready: mpsc::Sender<Connection>) {
+/// Accepts until the node stops. Connections of linked regions come out of the first stream, all others out of the
+/// second.
+pub(crate) fn accept(
+    local: &Arc<Local>,
+    listener: TcpListener,
+) -> [impl Stream<Item = io::Result<Connection>> + use<>; 2] {
+    let ((regions, of_regions), (others, of_others)) = (mpsc::channel(64), mpsc::channel(64));
+    local.environment.tasks.spawn("accept", Box::pin(accept_all(local.clone(), listener, Ready { regions, others })));
+    [of_regions, of_others].map(|receiver| {
+        stream::unfold(receiver, |mut receiver| async { receiver.recv().await.map(|next| (Ok(next), receiver)) })
+    })
+}
+
+async fn accept_all(local: Arc<Local>, listener: TcpListener, ready: Ready) {
     let strangers = Arc::new(Strangers::default());
     loop {
         let accepted = tokio::select! {
@@ -73,7 +86,7 @@ async fn accept_all(local: Arc<Local>, listener: TcpListener, ready: mpsc::Sende
 }
 
 /// The TLS handshake of one connection. Who has shown a certificate needs no stranger's place any more.
-async fn prove(local: Arc<Local>, stream: TcpStream, place: Place, ready: mpsc::Sender<Connection>) {
+async fn prove(local: Arc<Local>, stream: TcpStream, place: Place, ready: Ready) {
     if stream.set_nodelay(true).is_err() {
         return; // it has ended already
     }
@@ -109,6 +122,7 @@ async fn prove(local: Arc<Local>, stream: TcpStream, place: Place, ready: mpsc::
         }
         Caller::Known => None,
     };
+    let ready = if matches!(caller, Caller::Region(..)) { ready.regions } else { ready.others };
     // Nobody takes it any more if the node is stopping.
     let _ = ready.send(Connection { io: Box::new(stream), caller, stay }).await;
 }

@@ -8,7 +8,10 @@ use crate::{
     error::TransportError,
     hello::{Caller, Identity, Introduction, Mistrust},
     join::{self, Admission},
-    lane::{HTTP_FRAME_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, Lane, Limits, SERVICES, WINDOW_BYTES},
+    lane::{
+        HTTP_FRAME_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, Lane, Limits, REGION_KEEP_ALIVE_TIMEOUT, SERVICES,
+        WINDOW_BYTES,
+    },
     listen::accept,
     metrics::Metrics,
     processes::{Processes, Session},
@@ -133,23 +136,25 @@ impl TonicNetwork {
         let message_bytes_max = self.local.limits.message_bytes_max();
         let links = LinkServer::new(Answerer { local: self.local.clone(), admission: admission.clone() })
             .max_decoding_message_size(message_bytes_max);
-        let server = tonic::transport::Server::builder()
-            .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-            .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-            .initial_stream_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(WINDOW_BYTES)
-            .max_frame_size(HTTP_FRAME_BYTES)
-            .max_concurrent_streams(16u32);
         let [regions, meetings] = regions::services(&self.local, &admission);
         let services = Services { links, regions, meetings, joins: join::service(admission) };
-        let incoming = accept(&self.local, listener);
-        let stop = self.local.stop.clone();
-        let serve = async move {
-            if let Err(error) = server.serve_with_incoming_shutdown(services, incoming, stop.cancelled_owned()).await {
-                tracing::error!("the server for other nodes ended: {error}");
-            }
-        };
-        self.servers.lock().push(self.local.environment.tasks.spawn("serve nodes", Box::pin(serve)));
+        let timeouts = [REGION_KEEP_ALIVE_TIMEOUT, KEEP_ALIVE_TIMEOUT];
+        for (incoming, keep_alive_timeout) in accept(&self.local, listener).into_iter().zip(timeouts) {
+            let server = tonic::transport::Server::builder()
+                .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
+                .http2_keepalive_timeout(Some(keep_alive_timeout))
+                .initial_stream_window_size(WINDOW_BYTES)
+                .initial_connection_window_size(WINDOW_BYTES)
+                .max_frame_size(HTTP_FRAME_BYTES)
+                .max_concurrent_streams(16u32);
+            let (services, stop) = (services.clone(), self.local.stop.clone().cancelled_owned());
+            let serve = async move {
+                if let Err(error) = server.serve_with_incoming_shutdown(services, incoming, stop).await {
+                    tracing::error!("the server for other nodes ended: {error}");
+                }
+            };
+            self.servers.lock().push(self.local.environment.tasks.spawn("serve nodes", Box::pin(serve)));
+        }
     }
 
     /// No further call is taken either way; waits, at most `deadline`, until the handlers at work have answered.

@@ -181,3 +181,31 @@ async fn a_region_secret_proves_each_cluster_to_the_other() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_to_a_region_survives_a_stall_that_would_end_a_link_between_nodes() {
+    use crate::lane::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
+    use tokio::{io::copy_bidirectional, net::TcpStream, sync::oneshot};
+
+    let (us, eu) = linked().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    us.network.link(vec![address(EU, &FOREIGN, &[&listener.local_addr().expect("it is bound").to_string()])]);
+    let (target, (stall, stalled)) = (eu.address.clone(), oneshot::channel::<()>());
+    // The proxy serves one connection only, so the second call fails if either side has closed that.
+    tokio::spawn(async move {
+        let (mut inner, _) = listener.accept().await?;
+        let mut outer = TcpStream::connect(&target).await?;
+        let mut copy = std::pin::pin!(copy_bidirectional(&mut inner, &mut outer));
+        tokio::select! {
+            biased;
+            _ = stalled => tokio::time::sleep(2 * KEEP_ALIVE_INTERVAL + KEEP_ALIVE_TIMEOUT).await,
+            copied = &mut copy => return copied,
+        }
+        copy.await
+    });
+    ask(&us, EU, "before").await.expect("the proxy passes it on");
+    stall.send(()).expect("the proxy runs");
+    for message in ["during", "after"] {
+        ask(&us, EU, message).await.expect("the connection is kept");
+    }
+}
