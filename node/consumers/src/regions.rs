@@ -2,10 +2,12 @@
 
 mod sender;
 mod tombstones;
+mod window;
 
 pub(crate) use tombstones::drop_tombstones;
 
 use crate::runner::{Consumer, Led};
+use parking_lot::Mutex;
 use prometheus_client::{
     metrics::{counter::Counter, histogram::Histogram},
     registry::Registry,
@@ -16,9 +18,12 @@ use stator_cluster::Node;
 use stator_environment::Register;
 use stator_item::{RegionId, TableId};
 use std::{collections::BTreeMap, sync::Arc};
+use window::SendWindow;
 
 pub(crate) struct Regions {
     node: Arc<Node>,
+    /// One for each region, shared by all sessions of this node.
+    windows: Mutex<BTreeMap<RegionId, Arc<SendWindow>>>,
     items_sent: Counter,
     replication_seconds: Histogram,
 }
@@ -28,6 +33,7 @@ impl Regions {
         let registry = registry.sub_registry_with_prefix("stator_regions");
         Arc::new(Regions {
             node: node.clone(),
+            windows: Mutex::default(),
             items_sent: registry.metric("items_sent", "Items of global tables that other regions have taken"),
             replication_seconds: registry.metric_of(
                 "replication_seconds",

@@ -1,9 +1,10 @@
 //! Sends the changes of one partition to one region, while the partition is led here.
 //!
 //! What is sent may be sent again: the region keeps the greater version of each item. So a session begins at the saved cursor, and saves it
-//! now and then.
+//! now and then. Only a saved watermark is announced, because the next session sends everything after the saved cursor
+//! again.
 
-use super::Regions;
+use super::{Regions, window::SendWindow};
 use crate::runner::Led;
 use stator_changelog::SequenceNumber;
 use stator_environment::{Environment, RegionError};
@@ -15,12 +16,15 @@ use stator_partition::{
     regions::{ItemVersion, MoveRegionFeed, ReadRegionFeed, RegionFeed, ReleaseLog},
 };
 use stator_regions::{Answer, Message};
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// Bytes of change records that one command reads.
 const READ_BYTES_MAX: u64 = 1024 * 1024;
-/// How long a region may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(8);
+/// Timeout for a small message, and for the largest. In between it grows by a second for each [`SLOW_LINK_BYTES`].
+const TIMEOUT_MIN: Duration = Duration::from_secs(8);
+const TIMEOUT_MAX: Duration = Duration::from_secs(20);
+/// Bytes per second of the slowest link that has to carry an item of the largest size.
+const SLOW_LINK_BYTES: usize = 32 * 1024;
 /// How long to wait before items are sent again on which a transaction was under way.
 const BUSY_AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// The least time between two saves of the cursor, as each is an entry in the log of the partition.
@@ -54,6 +58,7 @@ struct Sender<'a> {
     regions: &'a Regions,
     led: &'a mut Led,
     region: RegionId,
+    window: Arc<SendWindow>,
     /// Names the table.
     group: u128,
     position: Option<Position>,
@@ -72,12 +77,12 @@ pub(super) async fn send(regions: &Regions, led: &mut Led, region: RegionId) -> 
         return Ok(());
     };
     let saved_at = regions.node.environment().clock.elapsed();
+    let window = regions.windows.lock().entry(region).or_default().clone();
     let mut sender =
-        Sender { regions, led, region, group, position: None, saved: None, saved_at, told: (None, saved_at) };
+        Sender { regions, led, region, window, group, position: None, saved: None, saved_at, told: (None, saved_at) };
     let sent = sender.run().await;
     if sent.is_err() {
-        // A region that is away must not have this one's disks filled.
-        sender.led.ask(ReleaseLog { region }).await?;
+        sender.limit_log().await?;
     }
     sent
 }
@@ -119,7 +124,11 @@ impl Sender<'_> {
         let RegionFeed { items, after, up_to, copy, copied, oldest_ms, more, watermark_ms } = *feed;
         self.note(after, oldest_ms);
         let count = items.len() as u64;
-        self.deliver(items).await?;
+        tokio::select! {
+            biased;
+            delivered = self.deliver(items) => delivered?,
+            refusal = self.keep_limiting_log() => return Err(refusal.into()),
+        }
         self.regions.items_sent.inc_by(count);
         if let Some(oldest_ms) = oldest_ms.filter(|_| count > 0) {
             let took = Duration::from_millis(self.environment().clock.wall_ms().saturating_sub(oldest_ms));
@@ -132,17 +141,34 @@ impl Sender<'_> {
         Ok(more)
     }
 
+    /// Has a copy replace the change records that the region lacks, if there are too many. Otherwise a region that is
+    /// down or slow would fill this one's disks.
+    async fn limit_log(&self) -> Result<(), Refusal> {
+        self.led.ask(ReleaseLog { region: self.region }).await
+    }
+
+    /// Limits the log during a long delivery. Returns only if the partition refuses.
+    async fn keep_limiting_log(&self) -> Refusal {
+        loop {
+            self.environment().sleep(SAVE_EVERY).await;
+            if let Err(refusal) = self.limit_log().await {
+                return refusal;
+            }
+        }
+    }
+
     /// Returns when the region has all of the items.
     async fn deliver(&self, mut items: Vec<ItemVersion>) -> Result<(), SendError> {
         while !items.is_empty() {
-            let message = Message::Merge { group: self.group, items: items.clone() };
-            let busy = match self.call(&message).await {
-                Ok(Answer::Merged { busy }) => busy,
-                Err(_) if is(Mutant::CountUnsentAsSent) => return Ok(()),
-                Err(error) => return Err(error),
-                Ok(other) => return Err(SendError::Answer(format!("{other:?}"))),
-            };
-            items = busy.into_iter().filter_map(|place| items.get(place as usize).cloned()).collect();
+            let (mut unsent, mut busy) = (&items[..], Vec::new());
+            while !unsent.is_empty() {
+                match self.send_message(unsent, &mut busy).await {
+                    Ok(count) => unsent = &unsent[count..],
+                    Err(_) if is(Mutant::CountUnsentAsSent) => return Ok(()),
+                    Err(error) => return Err(error),
+                }
+            }
+            items = busy;
             if !items.is_empty() {
                 self.environment().sleep(BUSY_AGAIN_AFTER).await;
             }
@@ -150,9 +176,33 @@ impl Sender<'_> {
         Ok(())
     }
 
-    async fn call(&self, message: &Message) -> Result<Answer, SendError> {
+    /// Sends as many of `items` as the window allows, at least one, and returns their number. Adds those that have to
+    /// be sent again to `busy`.
+    async fn send_message(&self, items: &[ItemVersion], busy: &mut Vec<ItemVersion>) -> Result<usize, SendError> {
+        let sizes: Vec<usize> = items.iter().map(wire_bytes).collect();
+        let permit = self.window.acquire(&sizes).await;
+        let items = &items[..permit.count];
+        let timeout = TIMEOUT_MAX.min(TIMEOUT_MIN + Duration::from_secs((permit.bytes / SLOW_LINK_BYTES) as u64));
+        let begun = self.elapsed();
+        let answer = self.call(&Message::Merge { group: self.group, items: items.to_vec() }, timeout).await;
+        match &answer {
+            Ok(_) => permit.answered(self.elapsed().saturating_sub(begun)),
+            Err(SendError::Region(RegionError::TimedOut(_) | RegionError::Unreachable(..))) => permit.lost(),
+            // A refusal concerns one table, and says nothing about the link.
+            Err(_) => {}
+        }
+        match answer? {
+            Answer::Merged { busy: places } => {
+                busy.extend(places.into_iter().filter_map(|place| items.get(place as usize).cloned()));
+                Ok(items.len())
+            }
+            other => Err(SendError::Answer(format!("{other:?}"))),
+        }
+    }
+
+    async fn call(&self, message: &Message, timeout: Duration) -> Result<Answer, SendError> {
         let body = stator_format::encode(message, 4 * 1024).into();
-        let answer = self.regions.node.regions().call(self.region, body, ANSWER_MAX).await?;
+        let answer = self.regions.node.regions().call(self.region, body, timeout).await?;
         match stator_format::decode(&answer).map_err(|error| SendError::Answer(error.to_string()))? {
             Answer::Refused(reason) => Err(SendError::Refused(reason)),
             answer => Ok(answer),
@@ -161,14 +211,18 @@ impl Sender<'_> {
 
     /// Tells the region how much of what was written here it has, if that is news.
     async fn tell_watermark(&mut self) -> Result<(), SendError> {
-        let (known, now) = (self.position.as_ref().and_then(|position| position.watermark_ms), self.elapsed());
+        let (known, now) = (self.saved_watermark_ms(), self.elapsed());
         let Some(up_to_ms) = known.filter(|_| known != self.told.0 && now >= self.told.1 + TELL_EVERY) else {
             return Ok(());
         };
         let tokens = self.led.replica.tokens();
-        self.call(&Message::Watermark { group: self.group, tokens, up_to_ms }).await?;
+        self.call(&Message::Watermark { group: self.group, tokens, up_to_ms }, TIMEOUT_MIN).await?;
         self.told = (known, now);
         Ok(())
+    }
+
+    fn saved_watermark_ms(&self) -> Option<u64> {
+        self.saved.as_ref().and_then(|saved| saved.watermark_ms)
     }
 
     async fn save(&mut self) -> Result<(), SendError> {
@@ -177,7 +231,7 @@ impl Sender<'_> {
         }
         self.saved.clone_from(&self.position);
         self.saved_at = self.elapsed();
-        Ok(())
+        Ok(self.limit_log().await?)
     }
 
     /// Waits for the next change or copy, and saves the position meanwhile. `false`: the session has ended, or the table has left the region.
@@ -194,7 +248,7 @@ impl Sender<'_> {
             let environment = self.environment().clone();
             let until_save = (self.saved_at + SAVE_EVERY).saturating_sub(self.elapsed());
             let until_told = (self.told.1 + TELL_EVERY).saturating_sub(self.elapsed());
-            let is_told = self.position.as_ref().is_none_or(|position| position.watermark_ms == self.told.0);
+            let is_told = self.saved_watermark_ms() == self.told.0;
             tokio::select! {
                 () = self.led.changed() => {}
                 () = environment.sleep(until_save), if self.position != self.saved => self.save().await?,
@@ -207,4 +261,11 @@ impl Sender<'_> {
         let count = self.led.last_change().0.saturating_sub(up_to.0);
         self.led.note_backlog(count, oldest_ms);
     }
+}
+
+/// About the size of an item in a message.
+fn wire_bytes(ItemVersion { key, item, .. }: &ItemVersion) -> usize {
+    const VERSION_AND_TAGS: usize = 24;
+    let range_bytes = key.range.as_ref().map_or(0, |range| range.size());
+    VERSION_AND_TAGS + key.hash.size() + range_bytes + item.as_ref().map_or(0, |item| item.len())
 }
