@@ -7,7 +7,7 @@ use crate::{
     table::GlobalIndex,
 };
 use serde::{Deserialize, Serialize};
-use settings::{ReplicaSettings, SharedSettings};
+use settings::{ReplicaSettings, SettingName, SettingValue, SharedSettings};
 use stator_item::{NodeId, RegionId, TableId};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -188,6 +188,29 @@ pub fn is_news(catalog: &Catalog, known: &GlobalTable) -> bool {
             concerns_us && former_replica(catalog, known.group).is_none_or(|former| former < told)
         }),
     }
+}
+
+/// Whether the newest time to live setting that this region has heard of has items expire by `attribute`. The table's
+/// own description may be older than that setting. Always true for a table that never had replicas.
+pub fn expires_by(catalog: &Catalog, table: TableId, attribute: &str) -> bool {
+    let setting = catalog.global_tables.get(&table).and_then(|global| global.settings.0.get(&SettingName::TimeToLive));
+    setting.is_none_or(|setting| matches!(&setting.value, SettingValue::TimeToLive(Some(name)) if name == attribute))
+}
+
+/// Whether this region has ever deleted, disassociated or failed to create a replica.
+pub fn has_former_replicas(catalog: &Catalog) -> bool {
+    !catalog.former_replicas.is_empty()
+}
+
+/// Whether `table` has taken the name of this region's former replica of `group`, which still exists in `region`, and
+/// is not replicated to that region. A table that was disassociated on purpose does not count.
+pub fn is_split_from(catalog: &Catalog, table: TableId, (region, group): (RegionId, u128)) -> bool {
+    let is_related = |global: &Arc<GlobalTable>| {
+        let has_replica = global.replicas.get(&region).is_some_and(|replica| replica.status != ReplicaStatus::Gone);
+        // A table that leaves its group keeps the group's number, inverted.
+        has_replica || global.group == !group
+    };
+    former_replica(catalog, group).is_some() && !catalog.global_tables.get(&table).is_some_and(is_related)
 }
 
 /// The table here that belongs to a group.

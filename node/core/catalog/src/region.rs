@@ -157,8 +157,9 @@ pub enum RegionRefusal {
     #[error("both are the same cluster: give the address of a node of the other one")]
     SameCluster,
     #[error(
-        "two clusters would be region {0}, and a region's name is fixed at a cluster's first start: begin one of them anew with \
-         another --region"
+        "two clusters would be region {0}. If that region was rebuilt, first run `stator regions remove {0}` in every \
+         region that is still linked with the old cluster. Otherwise start one of them with an empty data directory \
+         and another --region, because a cluster's region is fixed at its first start"
     )]
     SameName(String),
     #[error("region {0} has the same id as another one, {1}: begin one of the clusters anew")]

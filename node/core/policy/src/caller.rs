@@ -45,6 +45,12 @@ impl Caller {
         &self.arn
     }
 
+    /// The role's ARN and the session's name, as given to [`Caller::session`]. `None` for the root and for users.
+    pub fn role_session(&self) -> Option<(&str, &str)> {
+        let (_, session) = self.arn.rsplit_once('/').filter(|_| self.kind == "AssumedRole")?;
+        Some((&self.principal_arn, session))
+    }
+
     /// Whether it is the account itself.
     pub fn is_root(&self) -> bool {
         self.arn == self.account_arn

@@ -3,6 +3,7 @@
 use crate::{
     dynamodb::OperationHandler,
     fan_out::{self, Counts},
+    replica_policies,
 };
 use http::header;
 use stator_api::{
@@ -39,7 +40,9 @@ impl OperationHandler<'_> {
 
     pub(crate) async fn update_table(&mut self) -> Result<(), ApiError> {
         let input = UpdateTable::parse(self.body)?;
-        self.find_table(&input.table).await?;
+        if let (Some(table), Some(update)) = (self.find_table(&input.table).await?, &input.replica) {
+            replica_policies::authorize(self, &table, update).await?;
+        }
         let group = self.gateway.environment.random.next_u128();
         let table = self.change_table(input.change(group)).await?;
         self.wait_until(&|catalog| status(catalog, table.id) != Some(TableStatus::Updating)).await;

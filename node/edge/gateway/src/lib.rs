@@ -30,6 +30,7 @@ mod metrics;
 mod other_services;
 mod probes;
 mod receive;
+mod replica_policies;
 mod reply;
 mod reply_body;
 mod request_id;

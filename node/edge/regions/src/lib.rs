@@ -14,14 +14,17 @@ mod meeting;
 mod merge;
 mod messages;
 mod metrics;
+mod policies;
 mod requests;
 mod service;
 mod sharing;
+mod split_tables;
 
 pub use backlog::{Backlog, backlogs};
 pub use conflicts::{Conflict, ConflictQuery, SeenConflicts};
 pub use links::{Links, Met};
 pub use messages::{Answer, Message, SharedTable};
+pub use policies::{Access, Principal, ReplicaAccess, copy_policy};
 pub use requests::{ClientEdge, ClientReply, ClientRequest};
 pub use service::RegionService;
-pub use sharing::{ShareError, learn, share};
+pub use sharing::{ShareError, learn, share, share_with_all};

@@ -10,8 +10,10 @@ use crate::{
     metrics::Metrics,
     requests::{ClientEdge, FORWARDED_MAX},
     service::RegionService,
+    split_tables::SplitTables,
 };
 use futures::future::join_all;
+use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_catalog::{Authorities, AuthorityChange, Catalog, Change, LinkedRegion, REGION_CONTACTS_MAX, RegionChange};
 use stator_cluster::{Deadline, Node};
@@ -58,6 +60,7 @@ pub struct Links {
     pub(crate) metrics: Metrics,
     /// Places of clients' requests on their way to other regions.
     pub(crate) forwarded: Semaphore,
+    pub(crate) split_tables: Mutex<SplitTables>,
 }
 
 impl Links {
@@ -67,7 +70,9 @@ impl Links {
         node.regions().serve(Arc::new(service.clone()));
         network.serve(Service::Conflicts, service.conflicts.clone());
         let (metrics, forwarded) = (Metrics::new(registry), Semaphore::new(FORWARDED_MAX));
-        let links = Arc::new(Links { node: node.clone(), network, service, metrics, forwarded });
+        let split_tables = Mutex::default();
+        let links = Arc::new(Links { node: node.clone(), network, service, metrics, forwarded, split_tables });
+        node.run("split tables", links.clone().watch_split_tables());
         node.run("links", links.clone().follow());
         node.run("meetings", links.clone().meet_all());
         links

@@ -1,7 +1,10 @@
 //! What regions tell each other. Clusters are upgraded apart, so every message is a record with a version of its own, and who does not know
 //! one refuses it: the sender tries again later.
 
-use crate::requests::{ClientReply, ClientRequest};
+use crate::{
+    policies::ReplicaAccess,
+    requests::{ClientReply, ClientRequest},
+};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{AccessKey, GlobalTable, LinkedRegion, TableDescription, TokenRange};
 use stator_format::first_version;
@@ -24,6 +27,12 @@ pub enum Message {
     Request(Box<ClientRequest>),
     /// A question of an anti-entropy pass. Since cluster format 5.
     AntiEntropy(Box<crate::anti_entropy::Request>),
+    /// Asks whether the policy of the receiver's replica lets a client of the sender change or delete that replica.
+    Authorize(Box<ReplicaAccess>),
+    /// The resource-based policy of the sender's table, for a replica that is being created.
+    CopyPolicy { group: u128, document: String },
+    /// Asks for the receiver's tables whose replica in the sender's region was deleted.
+    ListFormerReplicas,
 }
 
 /// A global table as one region knows it.
@@ -55,6 +64,10 @@ pub enum Answer {
     Keys(Vec<AccessKey>),
     Reply(Box<ClientReply>),
     AntiEntropy(Box<crate::anti_entropy::Response>),
+    /// The replica's policy denies the request. Holds the error message for the client.
+    Denied(String),
+    /// The group and the name of each table.
+    FormerReplicas(Vec<(u128, String)>),
 }
 
 first_version!(1, Message => "message of a region", Answer => "answer of a region");

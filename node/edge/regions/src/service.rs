@@ -4,8 +4,9 @@ use crate::{
     conflicts::Conflicts,
     keys, meeting,
     messages::{Answer, Message},
+    policies,
     requests::{ClientEdge, ClientRequest},
-    sharing,
+    sharing, split_tables,
 };
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
@@ -39,6 +40,9 @@ impl RegionService {
             Message::CopyKeys(keys) => keys::answer(&self.node, from, keys).await,
             Message::Request(request) => self.answer_client(*request).await,
             Message::AntiEntropy(request) => crate::anti_entropy::answer_region(&self.node, from, *request).await,
+            Message::Authorize(access) => policies::authorize(&self.node, &access).await,
+            Message::CopyPolicy { group, document } => policies::adopt(&self.node, from, group, &document).await,
+            Message::ListFormerReplicas => split_tables::list_former_replicas(&self.node.catalog(), from),
         }
     }
 

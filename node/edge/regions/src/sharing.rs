@@ -1,16 +1,19 @@
 //! A region tells another what it knows of a global table, and learns what that one knows: both ends.
 
 use crate::messages::{Answer, Message, SharedTable};
+use futures::future::try_join_all;
 use stator_catalog::{Catalog, Change, GlobalTable, GlobalTableChange, TableDescription, TableStatus, global_table};
 use stator_cluster::Node;
-use stator_item::RegionId;
-use std::time::Duration;
+use stator_item::{RegionId, TableId};
+use std::{collections::BTreeSet, time::Duration};
 
 /// How long a region may take for an answer. It may have to make a table first.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// How long the catalog may take for what another region knows. Twice that and [`READY_MAX`] are not more than [`ANSWER_MAX`], so that a refusal
-/// arrives.
-const CHANGE_MAX: Duration = Duration::from_secs(4);
+/// Timeout for a change of the catalog. Twice this, [`REFRESH_MAX`] and [`READY_MAX`] together fit in [`ANSWER_MAX`],
+/// so that a refusal arrives.
+const CHANGE_MAX: Duration = Duration::from_secs(3);
+/// Timeout for bringing this node's copy of the catalog up to date.
+pub(crate) const REFRESH_MAX: Duration = Duration::from_secs(2);
 
 /// How long a table may take until it is ACTIVE again, so that a region's news can be taken at last.
 const READY_MAX: Duration = Duration::from_secs(2);
@@ -36,17 +39,58 @@ pub async fn share(
     global: GlobalTable,
 ) -> Result<(), ShareError> {
     let message = Message::Share(Box::new(SharedTable { description: description.clone(), global }));
-    let body = stator_format::encode(&message, 1_024).into();
-    match stator_format::decode(&node.regions().call(to, body, ANSWER_MAX).await?)? {
+    match call(node, to, &message).await? {
         Answer::Shared(Some(known)) => Ok(learn(node, known, description.clone()).await?),
         Answer::Shared(None) => Err(ShareError::Refused("it has no such table".to_owned())),
-        Answer::Refused(reason) => Err(ShareError::Refused(reason)),
-        other => Err(ShareError::Refused(format!("it answered another question: {other:?}"))),
+        other => Err(unexpected(other)),
     }
+}
+
+/// Shares a table with every region that receives its writes, including regions that the answers bring up.
+///
+/// After `Ok`, this node's catalog has every change of the table's replicas and settings that any of these regions
+/// acknowledged before the call. Fails as soon as one region fails.
+pub async fn share_with_all(node: &Node, table: TableId) -> Result<(), ShareError> {
+    let mut asked = BTreeSet::new();
+    loop {
+        let catalog = node.catalog();
+        let regions = catalog.regions();
+        let (Some(own), Some(global), Some(description)) =
+            (regions.own(), regions.table(table), catalog.table_by_id(table))
+        else {
+            return Ok(());
+        };
+        let unasked: Vec<RegionId> = global.receivers(own).filter(|region| asked.insert(*region)).collect();
+        if unasked.is_empty() {
+            return Ok(());
+        }
+        try_join_all(unasked.into_iter().map(|to| share(node, to, description, GlobalTable::clone(global)))).await?;
+    }
+}
+
+pub(crate) async fn call(node: &Node, to: RegionId, message: &Message) -> Result<Answer, ShareError> {
+    let body = stator_format::encode(message, 1_024).into();
+    Ok(stator_format::decode(&node.regions().call(to, body, ANSWER_MAX).await?)?)
+}
+
+/// The error for a refusal, or for an answer that does not fit the message.
+pub(crate) fn unexpected(answer: Answer) -> ShareError {
+    match answer {
+        Answer::Refused(reason) => ShareError::Refused(reason),
+        other => ShareError::Refused(format!("it answered another question: {other:?}")),
+    }
+}
+
+pub(crate) fn catalog_unavailable() -> Answer {
+    Answer::Refused("its catalog does not answer".to_owned())
 }
 
 /// Answers a region that tells what it knows.
 pub(crate) async fn answer(node: &Node, SharedTable { description, global }: SharedTable) -> Answer {
+    // The sender deletes data because of this answer, so it must not come from an outdated copy of the catalog.
+    if node.fresh_catalog(node.deadline(REFRESH_MAX)).await.is_none() {
+        return catalog_unavailable();
+    }
     let group = global.group;
     if let Err(error) = learn(node, global.clone(), description.clone()).await {
         return Answer::Refused(error.to_string());

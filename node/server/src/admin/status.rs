@@ -106,6 +106,7 @@ impl Administration {
             let node = self.node.id();
             warnings.push(format!("the audit log of node {node} is not written: look at its disk, and at its log"));
         }
+        warnings.extend(self.links.warnings(catalog));
         warnings.extend(self.runner.known_refusal().map(|refusal| refusal.to_string()));
         warnings
     }

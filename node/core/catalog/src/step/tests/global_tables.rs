@@ -1,5 +1,6 @@
 //! Replicas in other regions: clusters that tell each other what they know, in any order, come to know the same.
 
+mod divergence;
 mod replicas;
 mod settings;
 

@@ -1,0 +1,57 @@
+//! The catalog notices when a table differs from its replicas, or from its former replicas.
+
+use super::*;
+use crate::global_table::{expires_by, is_split_from};
+
+fn set_time_to_live(catalog: &mut Catalog, enabled: bool) {
+    let table = table_id(catalog);
+    done(catalog, Change::ChangeTimeToLive { table: "t".into(), attribute: "at".into(), enabled, at_any_time: true });
+    let changed_ms = catalog.tables[&table].time_to_live.as_ref().expect("it was just set").changed_ms;
+    done(catalog, Change::TimeToLiveReady { table, changed_ms });
+}
+
+#[test]
+fn items_stop_expiring_as_soon_as_a_region_hears_that_time_to_live_is_disabled() {
+    let (mut home, mut away) = two_regions();
+    let table = table_id(&away);
+    set_time_to_live(&mut home, true);
+    share(&mut home, &mut away);
+    let follow = GlobalTableChange::Follow { table, partitions: None, avoid: Vec::new() };
+    done(&mut away, Change::GlobalTable(Box::new(follow)));
+    assert!(expires_by(&away, table, "at") && !expires_by(&away, table, "other"));
+
+    set_time_to_live(&mut home, false);
+    share(&mut home, &mut away);
+    assert_eq!(away.tables[&table].expiry_attribute(), Some("at"), "the table has not followed yet");
+    assert!(!expires_by(&away, table, "at"));
+}
+
+#[test]
+fn a_table_created_in_place_of_a_deleted_replica_is_split_from_its_group() {
+    let (mut home, away) = two_regions();
+    let (id, group) = (table_id(&home), (own(&away), GROUP));
+    assert!(!is_split_from(&home, id, group));
+    done(&mut home, Change::DeleteTable { name: "t".into() });
+    leave(&mut home);
+    done(&mut home, Change::TableDeleted { id });
+    let id = make(&mut home, spec("t"));
+    assert!(is_split_from(&home, id, group));
+    assert!(!is_split_from(&home, id, (own(&away), GROUP + 1)), "this region never had a replica of that group");
+}
+
+#[test]
+fn a_disassociated_table_is_not_split_from_its_group() {
+    let (home, mut away) = two_regions();
+    let unprotect = GlobalTableChange::ProtectReplica { table: "t".into(), enabled: false };
+    done(&mut away, Change::GlobalTable(Box::new(unprotect)));
+    done(&mut away, asked(ReplicaAction::Disassociate, "away"));
+    settle(&mut away);
+    leave(&mut away);
+    assert!(!is_split_from(&away, table_id(&away), (own(&home), GROUP)));
+}
+
+#[test]
+fn the_refusal_of_a_second_cluster_with_a_linked_name_mentions_regions_remove() {
+    let refusal = RegionRefusal::SameName("away".into()).to_string();
+    assert!(refusal.contains("`stator regions remove away`"), "{refusal}");
+}

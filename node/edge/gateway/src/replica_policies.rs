@@ -1,0 +1,60 @@
+//! Checks `ReplicaUpdates` against resource-based policies, beyond the `UpdateTable` action itself.
+//!
+//! The actions are those that AWS requires for adding and deleting a replica (Developer Guide, "Using IAM with global
+//! tables").
+
+use crate::{authorization::Rights, dynamodb::OperationHandler};
+use stator_api::ApiError;
+use stator_catalog::{ReplicaAction, ReplicaStatus, ReplicaUpdate, TableDescription};
+use stator_regions::{Access, Principal, ReplicaAccess};
+
+/// A replica exposes all items, and its writes reach the source. So its creator must be allowed these on the source.
+const CREATE_ACTIONS: [&str; 8] =
+    ["CreateTableReplica", "Query", "Scan", "GetItem", "PutItem", "UpdateItem", "DeleteItem", "BatchWriteItem"];
+
+/// Refuses `update` if the policy of `table`, or of the replica that it names, denies it to the caller.
+pub(crate) async fn authorize(
+    handler: &OperationHandler<'_>,
+    table: &TableDescription,
+    update: &ReplicaUpdate,
+) -> Result<(), ApiError> {
+    let rights = Rights { gateway: handler.gateway, call: handler.call };
+    let actions: &[&str] = match update.action {
+        ReplicaAction::Create(_) => return authorize_creation(rights, table),
+        ReplicaAction::Update(_) => &["UpdateTable"],
+        ReplicaAction::Delete => &["DeleteTable", "DeleteTableReplica"],
+        ReplicaAction::Disassociate => return Ok(()),
+    };
+    let (Some(signed), Some(links)) = (handler.call.caller(), &handler.gateway.links) else { return Ok(()) };
+    let catalog = handler.gateway.tables.fresh(handler.deadline).await.ok_or_else(ApiError::internal)?;
+    let Some(caller) = rights.principal(&catalog)? else { return Ok(()) };
+    // The catalog refuses an update of a replica that does not exist.
+    let Some((own, global)) = catalog.regions().own().zip(catalog.regions().table(table.id)) else { return Ok(()) };
+    let Some((region, replica)) = global.others(own).find(|(_, replica)| replica.region == update.region) else {
+        return Ok(());
+    };
+    let principal = match caller.role_session() {
+        Some((role_arn, name)) => Principal::Session { role_arn: role_arn.to_owned(), name: name.to_owned() },
+        None => Principal::AccessKey(signed.access_key.to_string()),
+    };
+    let (actions, peer) = (actions.iter().map(|action| (*action).to_owned()).collect(), handler.call.peer);
+    let access =
+        ReplicaAccess { group: global.group, actions, principal, address: peer.address, is_secure: peer.is_secure };
+    let has_served = !matches!(replica.status, ReplicaStatus::Creating | ReplicaStatus::Failed(_));
+    match links.authorize(region, access).await {
+        Access::Denied(message) => Err(handler.call.trail.denied(message)),
+        // The root key is exempt, because an operator must be able to remove a region that is gone for good.
+        Access::Unknown(reason) if has_served && !caller.is_root() => Err(ApiError::Unavailable(format!(
+            "The policy of the replica in region {} cannot be checked: {reason}. Retry when that region answers, or \
+             use the root access key.",
+            update.region
+        ))),
+        Access::Allowed | Access::Unknown(_) => Ok(()),
+    }
+}
+
+fn authorize_creation(rights: Rights<'_>, table: &TableDescription) -> Result<(), ApiError> {
+    CREATE_ACTIONS.iter().try_for_each(|action| rights.check_table(action, &table.name, None))?;
+    // The replica gets a stream of its own, with the same records.
+    table.stream().map_or(Ok(()), |stream| rights.check_stream("GetRecords", table, stream.label))
+}

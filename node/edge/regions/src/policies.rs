@@ -1,0 +1,142 @@
+//! Resource-based policies across regions, so that `ReplicaUpdates` is no way around a `Deny`.
+//!
+//! A new replica starts with a copy of its source's policy. A request to change or delete another region's replica is
+//! checked against the policy of that replica.
+
+use crate::{
+    links::Links,
+    messages::{Answer, Message},
+    sharing::{REFRESH_MAX, ShareError, call, catalog_unavailable, unexpected},
+};
+use serde::{Deserialize, Serialize};
+use stator_catalog::{Catalog, CatalogRefusal, Change, ExpectedPolicy, ResourcePolicyChange, global_table};
+use stator_cluster::{ChangeError, Node};
+use stator_item::{RegionId, TableId};
+use stator_policy::{Caller, Policy, Request};
+use std::{net::IpAddr, time::Duration};
+
+/// Timeout for another region's decision. A client waits meanwhile.
+const AUTHORIZE_MAX: Duration = Duration::from_secs(3);
+/// Timeout for storing a copied policy.
+const CHANGE_MAX: Duration = Duration::from_secs(4);
+
+/// A client's request for the replica in another region. That region trusts this one to have verified the signature.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ReplicaAccess {
+    /// Identifies the global table.
+    pub group: u128,
+    /// IAM actions without the service's prefix, such as `DeleteTable`. The policy must deny none of them.
+    pub actions: Vec<String>,
+    pub principal: Principal,
+    /// `aws:SourceIp`, if it is known.
+    pub address: Option<IpAddr>,
+    /// `aws:SecureTransport`.
+    pub is_secure: bool,
+}
+
+/// The sender of a request.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum Principal {
+    /// The id of an access key. Each region decides for itself whether that is its root key.
+    AccessKey(String),
+    /// A function.
+    Session { role_arn: String, name: String },
+}
+
+/// Another region's decision on a [`ReplicaAccess`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Access {
+    Allowed,
+    /// Holds the error message for the client.
+    Denied(String),
+    /// The region gave no decision, for this reason. It may be down, or run a release that cannot decide.
+    Unknown(String),
+}
+
+impl Links {
+    /// Asks `region` whether the policy of its replica allows a request.
+    pub async fn authorize(&self, region: RegionId, access: ReplicaAccess) -> Access {
+        match self.ask(region, &Message::Authorize(Box::new(access)), AUTHORIZE_MAX).await {
+            Ok(Answer::Done) => Access::Allowed,
+            Ok(Answer::Denied(message)) => Access::Denied(message),
+            Ok(other) => Access::Unknown(unexpected(other).to_string()),
+            Err(error) => Access::Unknown(error.to_string()),
+        }
+    }
+}
+
+/// Answers [`Message::Authorize`].
+pub(crate) async fn authorize(node: &Node, access: &ReplicaAccess) -> Answer {
+    let Some(catalog) = node.fresh_catalog(node.deadline(REFRESH_MAX)).await else { return catalog_unavailable() };
+    let Some(identity) = catalog.identity() else { return catalog_unavailable() };
+    let table = global_table::table_of(&catalog, access.group).and_then(|(table, _)| catalog.table_by_id(table));
+    let Some((table, stored)) = table.and_then(|table| Some((table, catalog.resource_policies().get(table.id, None)?)))
+    else {
+        return Answer::Done;
+    };
+    let policy = match Policy::parse(&stored.document) {
+        Ok(policy) => policy,
+        Err(error) => return Answer::Refused(error.to_string()),
+    };
+    let caller = &caller(&catalog, &identity.account_id, &access.principal);
+    let resource = &format!("arn:aws:dynamodb:{}:{}:table/{}", identity.region, identity.account_id, table.name);
+    let (now_ms, is_secure, source) = (node.environment().clock.wall_ms(), access.is_secure, access.address);
+    let mut actions = access.actions.iter().map(|name| format!("dynamodb:{name}"));
+    match actions.find(|action| policy.denies(&Request { caller, action, resource, now_ms, is_secure, source })) {
+        None => Answer::Done,
+        Some(action) => Answer::Denied(format!(
+            "User: {} is not authorized to perform: {action} on resource: {resource} with an explicit deny in a \
+             resource-based policy",
+            caller.arn()
+        )),
+    }
+}
+
+fn caller(catalog: &Catalog, account: &str, principal: &Principal) -> Caller {
+    match principal {
+        Principal::AccessKey(id) if catalog.access_keys().get(id).is_some_and(|key| key.is_root) => {
+            Caller::root(account)
+        }
+        Principal::AccessKey(id) => Caller::user(account, id),
+        Principal::Session { role_arn, name } => Caller::session(account, role_arn, name),
+    }
+}
+
+/// Gives the table's policy, if it has one, to the replica that is being created in region `to`.
+///
+/// Fails if that region has not created its table yet, or runs a release that cannot copy policies.
+pub async fn copy_policy(node: &Node, to: RegionId, table: TableId) -> Result<(), ShareError> {
+    let catalog = node.catalog();
+    let (Some(global), Some(policy)) = (catalog.regions().table(table), catalog.resource_policies().get(table, None))
+    else {
+        return Ok(());
+    };
+    match call(node, to, &Message::CopyPolicy { group: global.group, document: policy.document.to_string() }).await? {
+        Answer::Done => Ok(()),
+        other => Err(unexpected(other)),
+    }
+}
+
+/// Answers [`Message::CopyPolicy`]. A replica that already serves requests, or has a policy, stays as it is.
+pub(crate) async fn adopt(node: &Node, from: RegionId, group: u128, document: &str) -> Answer {
+    let Some(catalog) = node.fresh_catalog(node.deadline(REFRESH_MAX)).await else { return catalog_unavailable() };
+    let table = global_table::table_of(&catalog, group).and_then(|(table, _)| catalog.table_by_id(table));
+    let (Some(table), Some(source), Some(identity)) = (table, catalog.regions().with_id(from), catalog.identity())
+    else {
+        return Answer::Refused("it has no such table".to_owned());
+    };
+    if !global_table::is_being_filled(&catalog, table.id) {
+        return Answer::Done;
+    }
+    let document = document.replace(&format!(":dynamodb:{}:", source.name), &format!(":dynamodb:{}:", identity.region));
+    if let Err(error) = Policy::parse(&document) {
+        return Answer::Refused(error.to_string());
+    }
+    let (expected, document) = (Some(ExpectedPolicy::Nothing), Some(document.into()));
+    let change = ResourcePolicyChange { table: table.name.clone(), stream: None, expected, document };
+    match node.change(Change::ResourcePolicy(Box::new(change)), node.deadline(CHANGE_MAX)).await {
+        // The refusal means that the table has a policy already.
+        Ok(_) | Err(ChangeError::Refused(CatalogRefusal::NoSuchResourcePolicy)) => Answer::Done,
+        Err(error) => Answer::Refused(error.to_string()),
+    }
+}
