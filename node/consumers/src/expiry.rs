@@ -8,8 +8,11 @@
 //! of processor time (in a container, in a virtual machine) would use it up and stop until the next period. So all passes of a node share
 //! one pacer, and usually keep at most one core busy.
 
+mod leases;
+
 use crate::{runner::Pacer, settings::Settings};
 use bytes::Bytes;
+use leases::{ExpiryLeases, Permission};
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_cluster::Node;
 use stator_environment::{Age, InFlight, Register, agreed_ms};
@@ -44,6 +47,7 @@ pub(crate) struct Expiry {
     node: Arc<Node>,
     look_every: Duration,
     age: Age,
+    leases: Arc<ExpiryLeases>,
     sweeping: Arc<InFlight<PartitionId>>,
     filling: Arc<InFlight<PartitionId>>,
     /// Shared by the passes over all partitions.
@@ -60,6 +64,7 @@ impl Expiry {
             node: node.clone(),
             look_every: settings.expiries_look_every,
             age: Age::new(node.environment().clock.clone()),
+            leases: ExpiryLeases::new(node),
             sweeping: InFlight::new(AT_ONCE_MAX),
             filling: InFlight::new(AT_ONCE_MAX),
             pacer: Pacer::default(),
@@ -129,6 +134,11 @@ impl Expiry {
     async fn sweep(&self, replica: &Arc<Replica>) -> Result<bool, Refusal> {
         self.turn(LOOK, LOOK).await;
         let Some(window) = self.window() else { return Ok(false) };
+        let (window, may_delete) = match self.leases.permission(replica, window) {
+            Permission::Delete(window) => (window, true),
+            Permission::Count => (window, false),
+            Permission::Wait => return Ok(false),
+        };
         let looked_at = replica.clone();
         let look = move || looked_at.due(window, PASS_ITEMS_MAX);
         let Some(pass) = self.node.environment().blocking(look).await.flatten() else { return Ok(false) };
@@ -136,6 +146,9 @@ impl Expiry {
         let oldest_s = due.soonest_s.filter(|_| due.count > 0);
         let oldest_ms = oldest_s.map(|oldest_s| oldest_s.saturating_mul(1_000));
         replica.backlogs.note(NAME, 0, Backlog { count: due.count, oldest_ms });
+        if !may_delete {
+            return Ok(false);
+        }
         let is_late = oldest_s.is_some_and(|oldest_s| window.last_s.saturating_sub(oldest_s) >= LAG_LATE_S);
         let (mut left, mut deleted) = (&due.row_keys[..], 0);
         while !left.is_empty() {
