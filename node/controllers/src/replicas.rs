@@ -19,6 +19,7 @@ use stator_partition::{
     Refusal,
     regions::{RegionFeedStatus, Replicate, ShowRegionFeeds},
 };
+use stator_regions::ShareError;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -167,21 +168,49 @@ impl Replicas {
         global: GlobalTable,
     ) -> Result<(), Refusal> {
         let version = global.version();
-        let is_known = self.memory.lock().partitions.get(&table.id).is_some_and(|known| known.version == version);
-        if !is_known {
+        let known = self.memory.lock().partitions.get(&table.id).filter(|known| known.version == version).cloned();
+        if known.is_none() {
             for replicate in replicates(&global, own) {
                 tell_all(&self.node, table.id, &replicate).await?;
             }
         }
+        // Recorded before other regions are called, because they are told nothing until then.
+        let mut filled = known.map(|known| known.filled).unwrap_or_default();
+        self.memory.lock().partitions.insert(table.id, Receivers { version, filled: filled.clone() });
         let creating = creating(&global, own);
-        let mut filled = BTreeSet::new();
         // A region that is being filled itself may lack what others have.
         if !creating.is_empty() && global.is(own, &ReplicaStatus::Active) {
             let feeds = tell_all(&self.node, table.id, &ShowRegionFeeds).await?;
-            filled.extend(creating.into_iter().filter(|region| all_feeds(&feeds, *region, |(_, feed)| feed.is_filled)));
+            for region in creating {
+                if !all_feeds(&feeds, region, |(_, feed)| feed.is_filled) {
+                    filled.remove(&region);
+                } else if !filled.contains(&region) && self.prepare_activation(table, region, &global).await {
+                    filled.insert(region);
+                }
+            }
+            self.memory.lock().partitions.insert(table.id, Receivers { version, filled });
         }
-        self.memory.lock().partitions.insert(table.id, Receivers { version, filled });
         if leaves(&global, own) { self.leave(table.id, own, &global).await } else { Ok(()) }
+    }
+
+    /// Does what has to happen before a filled replica is called ACTIVE. `false`: it has to be tried again.
+    async fn prepare_activation(&self, table: &TableDescription, region: RegionId, global: &GlobalTable) -> bool {
+        let prepared = async {
+            // An empty table is copied without any message, so the region may not have created its table yet.
+            stator_regions::share(&self.node, region, table, global.clone()).await?;
+            // A region that missed both the deletion and the creation would not copy its writes to the new table.
+            if is_made_again(global, region) {
+                stator_regions::share_with_all(&self.node, table.id).await?;
+            }
+            stator_regions::copy_policy(&self.node, region, table.id).await
+        };
+        let prepared: Result<(), ShareError> = prepared.await;
+        if let Err(error) = &prepared {
+            self.messages_failed.inc();
+            tracing::warn!(table = table.name, %region, %error, "a new replica has all items, but cannot be activated");
+            self.node.environment().sleep(WAIT_LEAST).await;
+        }
+        prepared.is_ok()
     }
 
     /// Whether there is something to take over that another region has set. What does not fit the table is told once.
@@ -229,11 +258,21 @@ impl Replicas {
         let has_it = |(place, feed): (usize, &RegionFeedStatus)| {
             feed.has(last_changes.get(place).copied().unwrap_or(feed.last_change))
         };
-        if !global.receivers(own).all(|region| all_feeds(&feeds, region, has_it)) {
-            if global.is(own, &ReplicaStatus::Disassociating) {
-                let since = leaving.since;
-                self.memory.lock().leaving.insert(table, Leaving { since, last_changes: Some(last_changes) });
-            }
+        let is_delivered = global.receivers(own).all(|region| all_feeds(&feeds, region, has_it));
+        if global.is(own, &ReplicaStatus::Disassociating) {
+            let since = leaving.since;
+            self.memory.lock().leaving.insert(table, Leaving { since, last_changes: Some(last_changes) });
+        }
+        if !is_delivered {
+            return Ok(());
+        }
+        // Another region may know a replica that this one does not, and which needs this region's writes, too.
+        if let Err(error) = stator_regions::share_with_all(&self.node, table).await {
+            self.messages_failed.inc();
+            self.node.environment().sleep(WAIT_LEAST).await;
+            return Err(Refusal::Unavailable(error.to_string()));
+        }
+        if self.node.catalog().regions().table(table).is_some_and(|now| now.version() != global.version()) {
             return Ok(());
         }
         let change = Change::GlobalTable(Box::new(GlobalTableChange::Leave { table }));
@@ -253,7 +292,11 @@ impl Replicas {
         }
         let after = status(&self.node.catalog());
         if let Some(replica) = after.filter(|after| Some(after) != before.as_ref()) {
-            tracing::info!(table = table.name, region = replica.region, status = ?replica.status, "a replica has changed");
+            let (table, region) = (&table.name, &replica.region);
+            match &replica.status {
+                ReplicaStatus::Failed(reason) => tracing::warn!(table, region, "a replica cannot be created: {reason}"),
+                status => tracing::info!(table, region, ?status, "a replica has changed"),
+            }
         }
     }
 }
@@ -278,14 +321,19 @@ fn creating(global: &GlobalTable, own: RegionId) -> Vec<RegionId> {
 fn replicates(global: &GlobalTable, own: RegionId) -> Vec<Replicate> {
     let (version, region) = (global.version(), own);
     let to: BTreeSet<RegionId> = global.partners(own).collect();
-    let is_made_again = |region: &RegionId| {
-        let replica = global.replicas.get(region);
-        replica.is_some_and(|replica| replica.status == ReplicaStatus::Creating && replica.version > 1)
-    };
-    let before: BTreeSet<RegionId> = to.iter().filter(|region| !is_made_again(region)).copied().collect();
-    let replicate = |version, to| Replicate { version, region, to, lost: global.lost.clone() };
+    let before: BTreeSet<RegionId> = to.iter().filter(|region| !is_made_again(global, **region)).copied().collect();
+    // Even after an orderly departure the others can differ, because each sender stopped at another write.
+    let has_left = |region: &RegionId| global.is(*region, &ReplicaStatus::Gone) || is_made_again(global, *region);
+    let lost: BTreeSet<RegionId> =
+        global.replicas.keys().copied().filter(has_left).chain(global.lost.clone()).collect();
+    let replicate = |version, to| Replicate { version, region, to, lost: lost.clone() };
     let first = (before != to).then(|| replicate(version - 1, before));
     first.into_iter().chain([replicate(version, to)]).collect()
+}
+
+/// Whether a replica is being created in a region that had one before.
+fn is_made_again(global: &GlobalTable, region: RegionId) -> bool {
+    global.replicas.get(&region).is_some_and(|replica| replica.status == ReplicaStatus::Creating && replica.version > 1)
 }
 
 /// Whether this region's replica is to go, or to leave the group.
@@ -334,112 +382,4 @@ fn next(before: Option<&Told>, global: &GlobalTable, now: Duration) -> Option<To
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use stator_catalog::{TableReplica, global_table::settings::SharedSettings};
-
-    fn global(replicas: &[(u32, ReplicaStatus)]) -> GlobalTable {
-        let replica = |(region, status): &(u32, ReplicaStatus)| {
-            (RegionId(*region), TableReplica::new(format!("r{region}"), status.clone()))
-        };
-        GlobalTable {
-            group: 1,
-            replicas: replicas.iter().map(replica).collect(),
-            settings: SharedSettings::default(),
-            lost: BTreeSet::new(),
-        }
-    }
-
-    #[test]
-    fn news_is_told_at_once_and_the_same_again_after_growing_waits() {
-        let table = global(&[(1, ReplicaStatus::Active), (2, ReplicaStatus::Creating)]);
-        let (mut told, mut at) = (None, Vec::new());
-        for second in 0..120 {
-            if let Some(next) = next(told.as_ref(), &table, Duration::from_secs(second)) {
-                told = Some(next);
-                at.push(second);
-            }
-        }
-        assert_eq!(at, [0, 1, 3, 7, 15, 31, 61, 91]);
-        let news = with_filled(&table, &BTreeSet::from([RegionId(2)]));
-        let next = next(told.as_ref(), &news, Duration::from_secs(92)).expect("it is news");
-        assert_eq!((next.wait, next.again), (WAIT_LEAST, Duration::from_secs(93)));
-    }
-
-    #[test]
-    fn a_replica_that_is_made_again_gets_everything_again() {
-        let own = RegionId(1);
-        let mut table = global(&[(1, ReplicaStatus::Active), (2, ReplicaStatus::Active), (3, ReplicaStatus::Creating)]);
-        let receivers = |table: &GlobalTable| -> Vec<_> {
-            let told = replicates(table, own).into_iter();
-            told.map(|replicate| (replicate.version, replicate.to.into_iter().map(|region| region.0).collect()))
-                .collect()
-        };
-        let first: Vec<(u64, Vec<u32>)> = receivers(&table);
-        assert_eq!(first, [(table.version(), vec![2, 3])]);
-        let known = table.version();
-        // It went, and nobody has told the partitions.
-        table.replicas.get_mut(&RegionId(3)).expect("it is there").version = 3;
-        assert_eq!(receivers(&table), [(table.version() - 1, vec![2]), (table.version(), vec![2, 3])]);
-        assert!(table.version() - 1 > known);
-    }
-
-    #[test]
-    fn partitions_hear_of_their_own_region_and_of_lost_ones() {
-        let mut table = global(&[(1, ReplicaStatus::Active), (2, ReplicaStatus::Active)]);
-        table.lost.insert(RegionId(3));
-        // Only one that is being made again is left out at first.
-        table.replicas.get_mut(&RegionId(2)).expect("it is there").version = 3;
-        let (version, to, lost) = (table.version(), BTreeSet::from([RegionId(2)]), table.lost.clone());
-        assert_eq!(replicates(&table, RegionId(1)), [Replicate { version, region: RegionId(1), to, lost }]);
-    }
-
-    #[test]
-    fn each_partition_has_to_send_up_to_its_own_last_change() {
-        let feed = |last| RegionFeedStatus {
-            region: RegionId(2),
-            is_filled: true,
-            cursor: SequenceNumber(1),
-            last_change: SequenceNumber(last),
-            lacks_from_ms: None,
-        };
-        let feeds = [Some(vec![feed(5), feed(7)]), Some(vec![feed(3)])];
-        let last = last_changes(&feeds);
-        assert_eq!(last, [SequenceNumber(7), SequenceNumber(3)]);
-        assert!(all_feeds(&feeds, RegionId(2), |(place, feed)| feed.last_change == last[place]));
-    }
-
-    #[test]
-    fn a_replica_is_active_when_all_partitions_have_sent_everything() {
-        let feed = |region, is_filled| RegionFeedStatus {
-            region: RegionId(region),
-            is_filled,
-            cursor: SequenceNumber(5),
-            last_change: SequenceNumber(6),
-            lacks_from_ms: None,
-        };
-        for (feeds, expected) in [
-            (vec![Some(vec![feed(2, true)]), Some(vec![feed(2, true), feed(3, false)])], true),
-            (vec![Some(vec![feed(2, true)]), Some(vec![feed(2, false)])], false),
-            (vec![Some(vec![feed(2, true)]), Some(vec![feed(3, true)])], false),
-            (vec![Some(vec![feed(2, true)]), None], false),
-        ] {
-            assert_eq!(all_feeds(&feeds, RegionId(2), |(_, feed)| feed.is_filled), expected, "{feeds:?}");
-        }
-        let table = global(&[
-            (1, ReplicaStatus::Active),
-            (2, ReplicaStatus::Creating),
-            (3, ReplicaStatus::Deleting { here: false }),
-        ]);
-        assert_eq!(creating(&table, RegionId(1)), [RegionId(2)]);
-        let told = with_filled(&table, &BTreeSet::from([RegionId(2), RegionId(3)]));
-        assert_eq!(
-            told,
-            global(&[
-                (1, ReplicaStatus::Active),
-                (2, ReplicaStatus::Active),
-                (3, ReplicaStatus::Deleting { here: false })
-            ])
-        );
-    }
-}
+mod tests;
