@@ -1,5 +1,6 @@
 //! Sends what is written in global tables to the other regions: for each partition that this node leads, and each region, a session.
 
+mod delivery;
 mod sender;
 mod tombstones;
 mod window;

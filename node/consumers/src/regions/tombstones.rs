@@ -2,6 +2,7 @@
 //!
 //! This runs only until the cluster's format has anti-entropy. From then on, its passes drop the tombstones.
 
+use super::delivery::await_delivery;
 use bytes::Bytes;
 use stator_catalog::anti_entropy::ANTI_ENTROPY_FORMAT;
 use stator_cluster::Node;
@@ -12,6 +13,9 @@ use stator_partition::{
 };
 use stator_replica::Replica;
 use std::{sync::Arc, time::Duration};
+
+/// Bytes of row keys that are collected before they are dropped.
+const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// Runs for as long as the node does.
 pub(crate) async fn drop_tombstones(node: Arc<Node>, look_every: Duration) {
@@ -24,7 +28,7 @@ pub(crate) async fn drop_tombstones(node: Arc<Node>, look_every: Duration) {
             let is_global = |state: &PartitionState| state.regions().next().is_some();
             if replica.leadership().leads
                 && replica.applied(is_global) == Some(true)
-                && let Err(refusal) = drop_in(&replica).await
+                && let Err(refusal) = drop_in(&node, &replica).await
             {
                 tracing::debug!(partition = %replica.description().id, %refusal, "tombstones are not dropped yet");
             }
@@ -32,16 +36,24 @@ pub(crate) async fn drop_tombstones(node: Arc<Node>, look_every: Duration) {
     }
 }
 
-async fn drop_in(replica: &Replica) -> Result<(), Refusal> {
-    let mut after = Bytes::new();
-    loop {
-        let OldTombstones { row_keys, next } = replica.ask(ReadOldTombstones { after }).await?;
-        if !row_keys.is_empty() {
+async fn drop_in(node: &Node, replica: &Replica) -> Result<(), Refusal> {
+    let mut position = Some(Bytes::new());
+    while position.is_some() {
+        let (mut pages, mut bytes) = (Vec::new(), 0);
+        while let Some(after) = position.take_if(|_| bytes < BATCH_BYTES_MAX) {
+            let OldTombstones { row_keys, next } = replica.ask(ReadOldTombstones { after }).await?;
+            bytes += row_keys.iter().map(Bytes::len).sum::<usize>();
+            pages.extend((!row_keys.is_empty()).then_some(row_keys));
+            position = next;
+        }
+        // The tombstone of an expiry has its item's version, so it is below the watermarks before it was even sent.
+        // If a copy then replaces the change records, only the tombstone tells the other region of the expiry.
+        if pages.is_empty() || !await_delivery(node.environment(), replica).await? {
+            return Ok(());
+        }
+        for row_keys in pages {
             replica.ask(DropTombstones { row_keys }).await?;
         }
-        match next {
-            Some(next) => after = next,
-            None => return Ok(()),
-        }
     }
+    Ok(())
 }
