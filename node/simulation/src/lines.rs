@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::Instant};
 
 /// How long a message is under way, one way.
 const DELAY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(60));
@@ -26,6 +26,15 @@ struct End {
     linked: BTreeSet<RegionId>,
 }
 
+/// Sees the sender, the receiver and the body of each message as it is sent. The message is lost if it returns `false`.
+type Filter = Box<dyn FnMut(RegionId, RegionId, &Bytes) -> bool + Send>;
+
+/// One direction of a line that carries one message after the other.
+struct Bottleneck {
+    bytes_per_s: u64,
+    busy_until: Instant,
+}
+
 /// The lines between all clusters.
 pub struct Lines {
     /// Whose dice decide about messages.
@@ -35,11 +44,20 @@ pub struct Lines {
     cuts: Mutex<BTreeSet<(RegionId, RegionId)>>,
     /// A region whose messages bear a version that no other one reads yet.
     upgraded: Mutex<Option<RegionId>>,
+    bottlenecks: Mutex<BTreeMap<(RegionId, RegionId), Bottleneck>>,
+    filter: Mutex<Option<Filter>>,
 }
 
 impl Lines {
     pub fn new(world: Arc<World>) -> Arc<Lines> {
-        Arc::new(Lines { world, ends: Mutex::default(), cuts: Mutex::default(), upgraded: Mutex::default() })
+        Arc::new(Lines {
+            world,
+            ends: Mutex::default(),
+            cuts: Mutex::default(),
+            upgraded: Mutex::default(),
+            bottlenecks: Mutex::default(),
+            filter: Mutex::default(),
+        })
     }
 
     /// Connects a node in a new life.
@@ -62,7 +80,31 @@ impl Lines {
         *self.upgraded.lock() = Some(region);
     }
 
+    /// Limits the bandwidth for messages from one region to another, until all is mended. Answers are not limited.
+    pub fn limit(&self, from: RegionId, to: RegionId, bytes_per_s: u64) {
+        self.bottlenecks.lock().insert((from, to), Bottleneck { bytes_per_s, busy_until: Instant::now() });
+    }
+
+    /// Shows every message to `filter` from now on.
+    pub fn filter(&self, filter: Filter) {
+        *self.filter.lock() = Some(filter);
+    }
+
+    /// Waits until a message has passed the line's bottleneck. It uses the bandwidth even if its sender gives up, as
+    /// bytes in a socket's buffer do.
+    async fn transmit(&self, from: RegionId, to: RegionId, bytes: usize) {
+        let sent_at = self.bottlenecks.lock().get_mut(&(from, to)).map(|line| {
+            let takes = Duration::from_micros(bytes as u64 * 1_000_000 / line.bytes_per_s);
+            line.busy_until = line.busy_until.max(Instant::now()) + takes;
+            line.busy_until
+        });
+        if let Some(sent_at) = sent_at {
+            tokio::time::sleep_until(sent_at).await;
+        }
+    }
+
     pub fn mend_all(&self) {
+        self.bottlenecks.lock().clear();
         self.upgraded.lock().take();
         self.cuts.lock().clear();
     }
@@ -104,7 +146,9 @@ impl Regions for Plug {
         let body = if *lines.upgraded.lock() == Some(from) { [&[u8::MAX], &body[1..]].concat().into() } else { body };
         Box::pin(async move {
             let attempt = async {
-                if !lines.carry(from, to).await {
+                let passes = lines.filter.lock().as_mut().is_none_or(|filter| filter(from, to, &body));
+                lines.transmit(from, to, body.len()).await;
+                if !passes || !lines.carry(from, to).await {
                     return std::future::pending().await;
                 }
                 if lines.world.throw(|dice| dice.chance(REPEATED_PER_MILLE)) {

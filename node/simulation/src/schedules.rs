@@ -136,6 +136,20 @@ schedules! {
     REGION_EXPIRIES_IN_FLIGHT = "region-expiries-in-flight", crate::regions::troubles::anti_entropy::expiries_in_flight;
     /// Other regions cannot read the requests of a pass. It reports that, and completes after their upgrade.
     REGION_OLDER_RELEASE = "region-older-release", crate::regions::troubles::anti_entropy::older_release;
+    /// Time to live is disabled while a region is cut off, and then the items' time passes.
+    REGION_TTL_DISABLED = "region-ttl-disabled", crate::regions::troubles::divergence::ttl_disabled;
+    /// An item expires while one region answers but takes no items.
+    REGION_EXPIRY_UNSENT = "region-expiry-unsent", crate::regions::troubles::divergence::expiry_unsent;
+    /// A replica is disassociated while it is written, and one of its links is slow.
+    REGION_LEAVES_UNDER_LOAD = "region-leaves-under-load", crate::regions::troubles::divergence::leaves_under_load;
+    /// A replica is written and deleted while it is cut off, and meanwhile the table gets another replica.
+    REGION_MISSES_REPLICA = "region-misses-replica", crate::regions::troubles::divergence::misses_replica;
+    /// An empty table gets a replica in a region that is cut off.
+    REGION_EMPTY_REPLICA = "region-empty-replica", crate::regions::troubles::divergence::empty_replica;
+    /// A sender's session ends right after it has announced a watermark.
+    REGION_WATERMARK = "region-watermark", crate::regions::troubles::divergence::watermark;
+    /// Several partitions have a backlog for a region whose link is slow.
+    REGION_SLOW_LINK = "region-slow-link", crate::regions::troubles::divergence::slow_link;
     /// A leader ends in order while all others have just started.
     SUCCESSOR_JUST_STARTED = "successor-just-started", regressions::successor_just_started;
     /// The leader of a group that sleeps hands over, and nobody hears its successor ask for votes.

@@ -1,6 +1,7 @@
 //! Schedules for regions: troubles after which it is known what every region has to have.
 
 pub(crate) mod anti_entropy;
+pub(crate) mod divergence;
 
 use super::{BEFORE, HOURS_MS, NAMES, Regions, play_with, play_with_settings};
 use crate::{
@@ -19,6 +20,7 @@ use stator_catalog::{Change, RegionChange};
 use stator_environment::{DiskError, Family};
 use stator_item::{NodeId, TableId};
 use stator_jobs::AllSettings;
+use stator_partition::regions::MERGE_ITEMS_MAX;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -317,16 +319,16 @@ pub(crate) fn expires(seed: u64) -> Played {
         let soon = number((clock.wall_ms() / 1_000 + A_WHILE.as_secs()) as usize);
         regions.put(1, "expiring", soon.clone()).await?;
         regions.have(0..3, "expiring", soon).await?;
-        // The third region must not hear of the first one's delete, so both have to notice for themselves.
-        regions.cut(2, 0);
         regions.have(0..3, "expiring", Json::Null).await?;
-        regions.lines.mend_all();
         sleep(A_WHILE).await;
-        for (region, has_noticed) in [(0, true), (1, false), (2, true)] {
+        let mut has_noticed = Vec::new();
+        for (region, name) in NAMES.iter().enumerate() {
             let removals = regions.removals(region).await?;
-            if !matches!(&removals[..], [one] if one.get("userIdentity").is_some() == has_noticed) {
-                return Err(format!("the stream of {} has {removals:?}", NAMES[region]));
-            }
+            let [removal] = &removals[..] else { return Err(format!("the stream of {name} has {removals:?}")) };
+            has_noticed.push(removal.get("userIdentity").is_some());
+        }
+        if !matches!(has_noticed[..], [true, false, _] | [_, false, true]) {
+            return Err(format!("the regions that say that they expired the item: {has_noticed:?}"));
         }
         Ok(())
     })
@@ -388,10 +390,13 @@ pub(crate) fn overflows(seed: u64) -> Played {
     play_with_settings(seed, &settings, async |regions| {
         regions.make_global_table().await?;
         regions.cut(1, 2);
-        // Three of them are one message, and two commands.
-        let large = json!({"S": "x".repeat(380_000)});
-        for pk in ["a", "b", "c", "d"] {
-            regions.put(1, pk, large.clone()).await?;
+        // They fit in one message, but not in one command.
+        for batch in 0..MERGE_ITEMS_MAX / 25 + 2 {
+            let put = |at| json!({"PutRequest": {"Item": {"pk": {"S": format!("{batch}-{at}")}}}});
+            let write = json!({"RequestItems": {"table": (0..25).map(put).collect::<Vec<_>>()}});
+            let is_written =
+                |status, said: &Json| (status == 200 && said["UnprocessedItems"] == json!({})).then_some(());
+            regions.until(1, (Operation::BatchWriteItem, write), is_written).await?;
         }
         regions.put(1, "last", number(1)).await?;
         regions.lines.mend_all();

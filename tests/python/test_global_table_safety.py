@@ -1,0 +1,171 @@
+"""Global tables together with policies, restores and slow links: docs/global-tables.md."""
+
+import json
+import os
+
+import pytest
+
+import cluster as clusters
+import two_regions
+from cluster import REGION, wait_until
+from refusals import refused
+from region import Region
+from test_backup_commands import a_moment, stator, warnings
+from test_backups import recover
+from test_global_tables import AWAY, create_replica, delete_replica, has, make_table, replicas
+
+ACCOUNT = "000000000000"
+
+
+@pytest.fixture(scope="module")
+def regions(tmp_path_factory):
+    """Two linked regions, and the id and secret of an access key that both know."""
+    home, away = (Region(tmp_path_factory.mktemp(name), name, "--archive-interval", "1s") for name in (REGION, AWAY))
+    try:
+        clusters.start(home.cluster)
+        clusters.start(away.cluster)
+        key = home.new_key()
+        home.link(away, "--with-keys")
+        yield home, away, key
+    finally:
+        home.cluster.kill()
+        away.cluster.kill()
+
+
+def client_of(region, key):
+    return region.cluster.client(attempts_max=1, access_key=key[0], secret_key=key[1])
+
+
+def deny(region, table, key, action):
+    arn = f"arn:aws:dynamodb:{region.name}:{ACCOUNT}:table/{table}"
+    user = {"AWS": f"arn:aws:iam::{ACCOUNT}:user/{key[0]}"}
+    statement = {"Effect": "Deny", "Principal": user, "Action": f"dynamodb:{action}", "Resource": arn}
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    region.cluster.client().put_resource_policy(ResourceArn=arn, Policy=policy)
+
+
+def wait_active(client, table):
+    wait_until(lambda: client.describe_table(TableName=table)["Table"]["TableStatus"] == "ACTIVE", 60, "ACTIVE")
+
+
+def replicate(client, table):
+    wait_active(client, table)
+    create_replica(client, table)
+    wait_until(lambda: replicas(client, table) == {AWAY: "ACTIVE"}, 60, "an active replica")
+    wait_active(client, table)
+
+
+def remove_replica(client, table):
+    wait_active(client, table)
+    delete_replica(client, table)
+    wait_until(lambda: replicas(client, table) is None, 60, "a table in one region")
+    wait_active(client, table)
+
+
+def drop(client, table):
+    client.delete_table(TableName=table)
+    wait_until(lambda: table not in client.list_tables()["TableNames"], 60, "the end of the table")
+
+
+def test_creating_a_replica_is_denied_to_a_key_that_may_not_read_or_write_the_source(regions, table_name):
+    home, _, key = regions
+    make_table(home.cluster.client(), table_name)
+    for action in ("CreateTableReplica", "Scan", "PutItem"):
+        deny(home, table_name, key, action)
+        with refused("AccessDeniedException", f"dynamodb:{action} on resource"):
+            create_replica(client_of(home, key), table_name)
+
+
+def test_a_new_replica_starts_with_the_policy_of_its_source(regions, table_name):
+    home, away, key = regions
+    make_table(home.cluster.client(), table_name)
+    deny(home, table_name, key, "Scan")
+    replicate(home.cluster.client(), table_name)
+    with refused("AccessDeniedException", f"{AWAY}:{ACCOUNT}:table/{table_name} with an explicit deny"):
+        client_of(away, key).scan(TableName=table_name)
+
+
+def test_deleting_a_replica_from_another_region_obeys_the_policy_of_that_replica(regions, table_name):
+    home, away, key = regions
+    make_table(home.cluster.client(), table_name)
+    replicate(home.cluster.client(), table_name)
+    for action in ("DeleteTable", "DeleteTableReplica"):
+        deny(away, table_name, key, action)
+        with refused("AccessDeniedException", f"dynamodb:{action} on resource: arn:aws:dynamodb:{AWAY}"):
+            delete_replica(client_of(home, key), table_name)
+    away.node.kill()
+    try:
+        with refused("ServiceUnavailableException", "cannot be checked"):
+            delete_replica(client_of(home, key), table_name)
+    finally:
+        away.node.start().wait_ready()
+    home.becomes(eu_west_1=True)
+    deny(away, table_name, key, "Scan")
+    delete_replica(client_of(home, key), table_name)
+
+
+def test_the_documented_rollback_gives_all_regions_the_restored_items(regions, table_name):
+    home, away, _ = regions
+    here, there, good = home.cluster.client(), away.cluster.client(), f"{table_name}-good"
+    make_table(here, table_name)
+    replicate(here, table_name)
+    recover(here, table_name)
+    here.put_item(TableName=table_name, Item={"h": {"S": "wanted"}})
+    stator(home.node, "backup", "create", table_name)
+    moment = a_moment().isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    there.delete_item(TableName=table_name, Key={"h": {"S": "wanted"}})
+    there.put_item(TableName=table_name, Item={"h": {"S": "damage"}})
+
+    stator(home.node, "restore", table_name, "--time", moment, "--to", good)
+    stator(home.node, "backup", "create", good)
+    remove_replica(here, table_name)
+    drop(here, table_name)
+    stator(home.node, "restore", good, "--to", table_name)
+    replicate(here, table_name)
+
+    for client in (here, there):
+        assert has(client, table_name, "wanted") and not has(client, table_name, "damage")
+    there.put_item(TableName=table_name, Item={"h": {"S": "later"}})
+    wait_until(lambda: has(here, table_name, "later"), what="replication")
+    wait_until(lambda: table_name not in warnings(home.node) + warnings(away.node), what="a status without warnings")
+
+
+def test_the_status_names_a_table_that_is_restored_in_one_region_only(regions, table_name):
+    home, away, _ = regions
+    here = home.cluster.client()
+    make_table(here, table_name)
+    replicate(here, table_name)
+    stator(home.node, "backup", "create", table_name)
+    drop(here, table_name)
+    stator(home.node, "restore", table_name)
+    split = f"table {table_name} is not replicated with the table of the same name in region {AWAY}"
+    wait_until(lambda: split in warnings(home.node), what="the warning about the split")
+    wait_until(lambda: split in home.node.log.read_text(), what="the same in the log")
+
+    create_replica(here, table_name)
+    wait_until(lambda: "a replica cannot be created" in home.node.log.read_text(), what="a failed replica in the log")
+
+    remove_replica(here, table_name)
+    drop(away.cluster.client(), table_name)
+    replicate(here, table_name)
+    wait_until(lambda: table_name not in warnings(home.node), what="a status without warnings")
+
+
+@pytest.mark.slow
+def test_a_copy_replaces_the_log_for_a_region_that_answers_but_cannot_keep_up(tmp_path):
+    with two_regions.linked(tmp_path) as (home, away):
+        here = home.client()
+        make_table(here, "busy")
+        replicate(here, "busy")
+
+        # The sender handles a megabyte of change records in a round trip, and each write adds 0.8 MB.
+        away.line.delay_seconds = 0.4
+        item = {"h": {"S": "hot"}, "data": {"B": os.urandom(390_000)}}
+        for number in range(600):
+            here.put_item(TableName="busy", Item=item | {"number": {"N": str(number)}})
+        (region,) = home.node.ask("regions", "list")["regions"]
+        assert region["waiting_changes"] < 400, "more than 256 MB are kept"
+
+        away.line.delay_seconds = 0
+        there, key = away.client(), {"h": item["h"]}
+        wait_until(lambda: there.get_item(TableName="busy", Key=key)["Item"]["number"]["N"] == "599", 120, "write 599")
