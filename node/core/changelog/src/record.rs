@@ -71,8 +71,8 @@ pub struct ChangeRecord {
 }
 
 impl ChangeRecord {
-    /// The `origin` of a write to a global table whose version has the time of the other regions, because this region's
-    /// clock was ahead of theirs.
+    /// The `origin` of a write to a global table whose version may be much older than the write: a merge, a repair, or
+    /// a write that got the time of the other regions because this region's clock was ahead of theirs.
     pub const BACKDATED: u8 = 1;
 }
 

@@ -116,3 +116,12 @@ impl Reading<'_> {
         }
     }
 }
+
+impl Effects {
+    /// Marks the change record of a merge or repair. Its version cannot date it: the version may be this region's own,
+    /// and the other region may have left before the archive reads the record.
+    pub(crate) fn backdated(mut self) -> Effects {
+        self.change.iter_mut().for_each(|record| record.origin = ChangeRecord::BACKDATED);
+        self
+    }
+}

@@ -88,7 +88,7 @@ fn merge(turn: &Turn<'_>, reading: &mut Reading<'_>, merge: &Merge) -> Result<Ou
         let version =
             if is(Mutant::StampOnArrival) { reading.version(turn.timestamp, replaced) } else { incoming.version };
         let target = Target { table, key: &incoming.key, row_key, replaced, version, options, is_accepted: true };
-        let of_item = (Images { old, new }).effects_of(target, reading)?.effects;
+        let of_item = (Images { old, new }).effects_of(target, reading)?.effects.backdated();
         reading.wrote(&of_item.rows);
         bytes += of_item.bytes();
         effects.items.push(of_item.into());

@@ -132,6 +132,16 @@ fn a_write_happens_after_a_cut_though_other_regions_clocks_are_behind() {
 }
 
 #[test]
+fn a_merge_of_this_regions_own_version_happens_when_it_is_applied() {
+    let mut leader = global_leader();
+    leader.now_ms = 9_000;
+    let (written, version) = (put("put a=1"), Timestamp { wall_ms: 2_000, counter: 0, node: 1 << 31 | 1 });
+    let item = ItemVersion { key: written.key, version, item: Some(written.item), by: ChangedBy::Client };
+    tell_all(&mut leader, [Merge { items: vec![item] }]);
+    assert_eq!(times(&leader), [9_000]);
+}
+
+#[test]
 fn a_fill_leaves_what_puts_of_its_items_would() {
     let items = ["a=1 r=1 n=1", "a=2 r=1 s=p", "a=1 r=2 n=2", "a=1 r=1 n=3", "a=1 r=1 n=3", "a=2 r=1 i=4"];
     let [filled, written] = [true, false].map(|is_fill| {

@@ -123,7 +123,7 @@ fn repair(turn: &Turn<'_>, reading: &mut Reading<'_>, items: &[ItemRepair]) -> R
         }
         let (new, options) = (new.map(Image::of_encoded).transpose()?, &WriteOptions::default());
         let target = Target { table, key, row_key, replaced, version, options, is_accepted: true };
-        let of_item = (Images { old, new }).effects_of(target, reading)?.effects;
+        let of_item = (Images { old, new }).effects_of(target, reading)?.effects.backdated();
         reading.wrote(&of_item.rows);
         bytes += of_item.bytes();
         effects.items.push(of_item.into());
