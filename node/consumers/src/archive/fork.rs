@@ -63,11 +63,18 @@ async fn agrees(led: &Led, segment: &Segment, mut changes: &[ItemChange]) -> Res
             bytes_max = bytes_max.div_ceil(8);
             continue;
         }
-        match changes.strip_prefix(&*read.changes) {
-            Some(rest) if read.up_to > after => (changes, after) = (rest, read.up_to),
+        match changes.split_at_checked(read.changes.len()) {
+            Some((stored, rest)) if read.up_to > after && have_same_content(stored, &read.changes) => {
+                (changes, after) = (rest, read.up_to);
+            }
             _ => return Ok(false),
         }
     }
     let later = led.ask(ReadChanges { after, bytes_max: READ_BYTES_MAX }).await?.changes;
     Ok(changes.is_empty() && later.iter().all(|change| change.at_ms > segment.settled_ms))
+}
+
+/// Leaves out the times, because releases date some changes of global tables differently, and an upgrade is no fork.
+fn have_same_content(stored: &[ItemChange], logged: &[ItemChange]) -> bool {
+    stored.iter().zip(logged).all(|(one, other)| (&one.key, &one.old, &one.new) == (&other.key, &other.old, &other.new))
 }
