@@ -44,6 +44,8 @@ async fn read_metadata(
         match store.get(&format!("{folder}{name}"), 0..METADATA_BYTES_MAX, None).await {
             Ok(content) => drop(metadata.insert(name, content.to_vec())),
             Err(ObjectError::NotFound(_)) => {}
+            // Every export lacks some of the checksum files, and S3 denies a missing key to a caller that may not list.
+            Err(ObjectError::Denied(_)) if !name.ends_with(".json") => {}
             Err(ObjectError::Denied(reason)) => {
                 tracing::warn!(folder, reason, "the import is not checked against manifests, which cannot be read");
                 return Ok(None);
