@@ -137,7 +137,7 @@ fn digest_of_an_empty_range_or_of_another_partition_is_refused() {
 #[test]
 fn digest_scheme_does_not_change_by_accident() {
     // Regions with different numbers refuse to compare their tables.
-    assert_eq!(digest_scheme(), 0);
+    assert_eq!(digest_scheme(), 6_163_983_192_321_912_454);
 }
 
 #[test]
