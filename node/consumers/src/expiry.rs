@@ -102,7 +102,9 @@ impl Expiry {
             if replica.applied(PartitionState::is_filling_expiries) == Some(true) {
                 self.begin_filling(partition, replica.clone());
             }
-            if replica.may_be_due(window) && self.begin_sweeping(partition, replica) {
+            // Leases are renewed for all due partitions, because one could end before its partition's next turn.
+            let is_ready = replica.may_be_due(window) && self.leases.is_ready(&replica, window);
+            if is_ready && self.begin_sweeping(partition, replica) {
                 begun = Some(partition);
             }
         }

@@ -59,9 +59,26 @@ impl ExpiryLeases {
         Arc::new(ExpiryLeases { node: node.clone(), attempts: Mutex::default(), renewing: InFlight::new(RENEWALS_MAX) })
     }
 
+    /// Whether a pass over `replica` has anything to do now. Starts the renewal of the table's lease if that is due.
+    pub fn is_ready(self: &Arc<ExpiryLeases>, replica: &Replica, expired: Window) -> bool {
+        !matches!(self.check(replica, expired), Permission::Wait)
+    }
+
+    /// The permission for a pass that begins now. A partition is counted only once after each failed attempt.
+    pub fn permission(self: &Arc<ExpiryLeases>, replica: &Replica, expired: Window) -> Permission {
+        let (permission, table, partition) =
+            (self.check(replica, expired), replica.table_id(), replica.description().id);
+        if matches!(permission, Permission::Count)
+            && let Some(attempt) = self.attempts.lock().get_mut(&table)
+        {
+            attempt.counted.insert(partition);
+        }
+        permission
+    }
+
     /// Decides on a pass over `replica`, where `expired` is the window by this cluster's clocks. Never waits: a lease
     /// is renewed in the background, so that an unreachable region does not hold up other tables.
-    pub fn permission(self: &Arc<ExpiryLeases>, replica: &Replica, expired: Window) -> Permission {
+    fn check(self: &Arc<ExpiryLeases>, replica: &Replica, expired: Window) -> Permission {
         let table = replica.table_id();
         // The lease is read first: the catalog that is read afterwards then has all that the regions answered.
         let by_lease = self.by_lease(table, replica.description().id);
@@ -90,13 +107,13 @@ impl ExpiryLeases {
 
     /// The permission that the table's last attempt gives, and whether another attempt is due.
     fn by_lease(&self, table: TableId, partition: PartitionId) -> (Permission, bool) {
-        let mut attempts = self.attempts.lock();
-        let Some(attempt) = attempts.get_mut(&table) else { return (Permission::Wait, true) };
+        let attempts = self.attempts.lock();
+        let Some(attempt) = attempts.get(&table) else { return (Permission::Wait, true) };
         let age = self.node.environment().clock.elapsed().saturating_sub(attempt.ended_at);
         match attempt.granted {
             Some(window) if age < LEASE => (Permission::Delete(window), age >= RENEW_AFTER),
             Some(_) => (Permission::Wait, true),
-            None if attempt.counted.insert(partition) => (Permission::Count, age >= RETRY_AFTER),
+            None if !attempt.counted.contains(&partition) => (Permission::Count, age >= RETRY_AFTER),
             None => (Permission::Wait, age >= RETRY_AFTER),
         }
     }
