@@ -20,7 +20,10 @@ pub(crate) async fn authorize(
 ) -> Result<(), ApiError> {
     let rights = Rights { gateway: handler.gateway, call: handler.call };
     let actions: &[&str] = match update.action {
-        ReplicaAction::Create(_) => return authorize_creation(rights, table),
+        ReplicaAction::Create(_) => {
+            authorize_creation(rights, table)?;
+            return check_policy_copying(handler, table).await;
+        }
         ReplicaAction::Update(_) => &["UpdateTable"],
         ReplicaAction::Delete => &["DeleteTable", "DeleteTableReplica"],
         ReplicaAction::Disassociate => return Ok(()),
@@ -57,4 +60,31 @@ fn authorize_creation(rights: Rights<'_>, table: &TableDescription) -> Result<()
     CREATE_ACTIONS.iter().try_for_each(|action| rights.check_table(action, &table.name, None))?;
     // The replica gets a stream of its own, with the same records.
     table.stream().map_or(Ok(()), |stream| rights.check_stream("GetRecords", table, stream.label))
+}
+
+/// Refuses a new replica of a table with a policy unless all active replicas run a release that copies policies. Any of
+/// them may activate the new replica, and an older release would do so without a policy.
+async fn check_policy_copying(handler: &OperationHandler<'_>, table: &TableDescription) -> Result<(), ApiError> {
+    let Some(links) = &handler.gateway.links else { return Ok(()) };
+    let catalog = handler.gateway.tables.fresh(handler.deadline).await.ok_or_else(ApiError::internal)?;
+    let Some((own, global)) = catalog.regions().own().zip(catalog.regions().table(table.id)) else { return Ok(()) };
+    if catalog.resource_policies().get(table.id, None).is_none() {
+        return Ok(());
+    }
+    // Without actions nothing can be denied, so the answer only shows whether the region knows the message.
+    let principal = Principal::AccessKey(String::new());
+    let probe = ReplicaAccess { group: global.group, actions: Vec::new(), principal, address: None, is_secure: false };
+    for (region, replica) in &global.replicas {
+        if *region == own || replica.status != ReplicaStatus::Active {
+            continue;
+        }
+        if let Access::Unknown(reason) = links.authorize(*region, probe.clone()).await {
+            return Err(ApiError::Unavailable(format!(
+                "The table has a policy, and region {} does not confirm that it copies policies to new replicas: \
+                 {reason}. Retry when that region answers, and upgrade it if it runs an older release.",
+                replica.region
+            )));
+        }
+    }
+    Ok(())
 }
