@@ -266,8 +266,7 @@ impl Replicas {
         if !is_delivered {
             return Ok(());
         }
-        // Another region may know a replica that this one does not, and which needs this region's writes, too.
-        if let Err(error) = stator_regions::share_with_all(&self.node, table).await {
+        if let Err(error) = self.share_before_leaving(table, own, global).await {
             self.messages_failed.inc();
             self.node.environment().sleep(WAIT_LEAST).await;
             return Err(Refusal::Unavailable(error.to_string()));
@@ -278,6 +277,29 @@ impl Replicas {
         let change = Change::GlobalTable(Box::new(GlobalTableChange::Leave { table }));
         let changed = self.node.change(change, self.node.deadline(CHANGE_MAX)).await;
         changed.map(|_| ()).map_err(|error| Refusal::Unavailable(error.to_string()))
+    }
+
+    /// Exchanges the list of replicas with every region that has to answer before this one may leave.
+    async fn share_before_leaving(
+        &self,
+        table: TableId,
+        own: RegionId,
+        global: &GlobalTable,
+    ) -> Result<(), ShareError> {
+        // Another region may know a replica that this one does not, and which needs this region's writes, too.
+        stator_regions::share_with_all(&self.node, table).await?;
+        let catalog = self.node.catalog();
+        let Some(description) = catalog.table_by_id(table) else { return Ok(()) };
+        if global.receivers(own).next().is_none() {
+            return Ok(());
+        }
+        // A deleting region that does not answer may be dead, and this one may have the only copy of its last writes.
+        // An answer is enough: waiting until it has gone would block two replicas that leave at once.
+        let deleting: Vec<RegionId> = global.partners(own).filter(|region| global.is_deleting(*region)).collect();
+        for region in deleting {
+            stator_regions::share(&self.node, region, description, global.clone()).await?;
+        }
+        Ok(())
     }
 
     async fn tell_region(&self, table: &TableDescription, region: RegionId, global: GlobalTable) {

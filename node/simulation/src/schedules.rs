@@ -144,6 +144,8 @@ schedules! {
     REGION_LEAVES_UNDER_LOAD = "region-leaves-under-load", crate::regions::troubles::divergence::leaves_under_load;
     /// A replica is written and deleted while it is cut off, and meanwhile the table gets another replica.
     REGION_MISSES_REPLICA = "region-misses-replica", crate::regions::troubles::divergence::misses_replica;
+    /// The only replica that has the last write of a lost region is deleted before that region is removed.
+    REGION_LEAVES_AFTER_LOSS = "region-leaves-after-loss", crate::regions::troubles::divergence::leaves_after_loss;
     /// An empty table gets a replica in a region that is cut off.
     REGION_EMPTY_REPLICA = "region-empty-replica", crate::regions::troubles::divergence::empty_replica;
     /// A sender's session ends right after it has announced a watermark.

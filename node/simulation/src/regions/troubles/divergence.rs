@@ -13,6 +13,7 @@ use crate::{
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
+use stator_catalog::{Change, RegionChange};
 use stator_item::RegionId;
 use stator_regions::Message;
 use std::{sync::Arc, time::Duration};
@@ -159,6 +160,27 @@ pub(crate) fn misses_replica(seed: u64) -> Played {
         regions.lines.mend_all();
         regions.have([2], "acknowledged", number(1)).await?;
         await_replicas(regions, 2, usize::from(!seed.is_multiple_of(2))).await
+    })
+}
+
+pub(crate) fn leaves_after_loss(seed: u64) -> Played {
+    play_with(seed, async |regions| {
+        regions.make_global_table().await?;
+        regions.cut(2, 1);
+        regions.put(2, "last", number(1)).await?;
+        regions.have([0], "last", number(1)).await?;
+        regions.cut(2, 0);
+        let delete = json!({"ReplicaUpdates": [{"Delete": {"RegionName": NAMES[2]}}]});
+        regions.done(0, Operation::UpdateTable, delete).await?;
+        regions.done(0, Operation::DeleteTable, json!({})).await?;
+        sleep(3 * A_WHILE).await;
+        for cluster in &regions.clusters[..2] {
+            let node = cluster.node(FIRST).ok_or("the first node is down")?;
+            let unlink = Change::Region(Box::new(RegionChange::Unlink { id: id(regions, 2) }));
+            node.change(unlink, node.deadline(A_WHILE)).await.map_err(|error| error.to_string())?;
+        }
+        regions.have([1], "last", number(1)).await?;
+        await_replicas(regions, 1, 0).await
     })
 }
 
