@@ -95,7 +95,7 @@ async fn suspects(
     Ok(hashes.into_keys().map(|(_, key)| key).collect())
 }
 
-/// Returns the suspects that differ in the same way before and after all regions have delivered their changes.
+/// Returns the suspects that differ both before and after all regions have delivered their changes.
 ///
 /// The watermark alone is not enough: an expiry bears the version of its item, so it can be in flight below any
 /// watermark. But every change that the first look saw is in some region's change log, and is then delivered.
@@ -116,5 +116,49 @@ pub(super) async fn confirm(
     replicas.await_delivery().await?;
     let keys: Vec<Key> = differences.iter().map(|difference| difference.key.clone()).collect();
     let both = differences.into_iter().zip(replicas.versions_everywhere(&keys).await?);
-    Ok(both.filter(|(before, after)| before.stored == *after).map(|(before, _)| before).collect())
+    Ok(both.filter_map(|(before, stored)| confirmed(before, stored, watermark_ms)).collect())
+}
+
+/// The difference by the second reading, `stored`, if the greatest version is the same and has still not reached all
+/// regions. Older versions may have changed, because a stale region can expire its item at any time.
+fn confirmed(before: Difference, stored: Vec<Option<StoredVersion>>, watermark_ms: u64) -> Option<Difference> {
+    let verdict = Verdict::of(&stored, watermark_ms);
+    let still_differs = verdict == before.verdict || matches!(verdict, Verdict::Repair { .. });
+    let version = before.version();
+    let after = Difference { key: before.key, stored, verdict };
+    (still_differs && after.version() == version).then_some(after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use stator_item::{KeyPart, Timestamp};
+    use stator_partition::regions::anti_entropy::Content;
+
+    fn tombstone(wall_ms: u64, counter_is_raised: bool) -> Option<StoredVersion> {
+        let version = Timestamp { wall_ms, counter: counter_is_raised.into(), node: 1 };
+        Some(StoredVersion { version, content: None })
+    }
+
+    fn item(wall_ms: u64) -> Option<StoredVersion> {
+        let content = Some(Content { hash: wall_ms, bytes: 1, item: None });
+        tombstone(wall_ms, false).map(|stored| StoredVersion { content, ..stored })
+    }
+
+    #[test]
+    fn difference_is_confirmed_despite_an_expiry_unless_the_greatest_version_changed_or_arrived() {
+        let expired = |wall_ms| tombstone(wall_ms, true);
+        for (first, second, is_confirmed) in [
+            (vec![item(2), item(1)], vec![item(2), item(1)], true),
+            (vec![item(2), item(1)], vec![item(2), expired(1)], true),
+            (vec![item(2), item(1), None], vec![item(2), expired(1), None], true),
+            (vec![item(2), item(1)], vec![item(2), item(2)], false),
+            (vec![item(2), item(1)], vec![expired(2), item(1)], false),
+        ] {
+            let key = Key { hash: KeyPart::String("k".to_owned()), range: None };
+            let before = Difference { key, verdict: Verdict::of(&first, 10), stored: first };
+            let found = confirmed(before, second.clone(), 10).map(|difference| difference.stored);
+            assert_eq!(found, is_confirmed.then_some(second));
+        }
+    }
 }

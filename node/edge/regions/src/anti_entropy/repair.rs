@@ -25,7 +25,7 @@ impl Difference {
         self.stored.iter().flatten().max_by_key(|stored| stored.version)
     }
 
-    fn version(&self) -> Timestamp {
+    pub fn version(&self) -> Timestamp {
         self.newest().map_or(Timestamp::MIN, |stored| stored.version)
     }
 

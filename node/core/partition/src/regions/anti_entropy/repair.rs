@@ -1,5 +1,5 @@
-//! The writes of anti-entropy. Repairs and drops name the version that the pass saw, and do nothing if the item has
-//! another one by now. So a delayed or repeated command cannot undo a client's write.
+//! The writes of anti-entropy. A repair replaces only an older version. Resolutions and drops apply only to the version
+//! that the pass saw. So a delayed or repeated command cannot undo a client's write.
 
 use super::{digest::Tombstone, not_replicated, versions::KEYS_MAX};
 use crate::{
@@ -37,7 +37,7 @@ pub struct Repair {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ItemRepair {
     pub key: Key,
-    /// The version that the item or its tombstone must still have.
+    /// The version that the pass saw. For [`RepairAction::Resolve`], the item or its tombstone must still have it.
     pub expected: Timestamp,
     pub action: RepairAction,
 }
@@ -106,12 +106,13 @@ fn repair(turn: &Turn<'_>, reading: &mut Reading<'_>, items: &[ItemRepair]) -> R
             continue;
         }
         let (replaced, old) = write::old_image(reading, &row_key)?;
-        if version_of(own, replaced) != *expected {
-            continue;
-        }
+        let stored = version_of(own, replaced);
         let (version, new) = match action {
-            RepairAction::Replace { version, .. } if version <= expected => continue,
+            // Any older version is replaced, because the stale item may have expired since the pass saw it. If nothing
+            // is stored, a later delete may have come and its tombstone been dropped.
+            RepairAction::Replace { version, .. } if replaced == Timestamp::MIN || stored >= *version => continue,
             RepairAction::Replace { version, item } => (*version, item.clone()),
+            RepairAction::Resolve(_) if stored != *expected => continue,
             RepairAction::Resolve(resolution) => {
                 let kept = old.as_ref().filter(|_| *resolution == Resolution::Keep);
                 (reading.version(turn.timestamp, replaced), kept.map(|image| image.encoded().clone()))

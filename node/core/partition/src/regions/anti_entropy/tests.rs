@@ -188,12 +188,12 @@ fn repair(number: u64, expected_ms: u64, action: RepairAction) -> Repair {
 }
 
 #[test]
-fn repair_applies_only_to_the_expected_version_and_never_lowers_it() {
+fn repair_applies_only_to_a_stored_older_version() {
     let replace = |wall_ms| RepairAction::Replace { version: version(wall_ms), item: Some(put("put a=1 x=2").item) };
     let mut leader = partition();
     assert!(changes_nothing(&mut leader, repair(1, 500, replace(600))), "deleted since, and its tombstone dropped");
     merge(&mut leader, 1, 500, Some(1));
-    assert!(changes_nothing(&mut leader, repair(1, 499, replace(600))));
+    assert!(changes_nothing(&mut leader, repair(1, 499, replace(500))));
     assert!(changes_nothing(&mut leader, repair(1, 500, replace(400))));
     let garbage = RepairAction::Replace { version: version(600), item: Some(Bytes::from_static(&[0xff; 3])) };
     assert!(is_invalid(&mut leader, repair(1, 500, garbage)));
@@ -204,6 +204,18 @@ fn repair_applies_only_to_the_expected_version_and_never_lowers_it() {
     tell(&mut leader, repair(1, 600, RepairAction::Replace { version: version(700), item: None }));
     assert_eq!(stored(&leader, 1), Some(StoredVersion { version: version(700), content: None }));
     assert_eq!(checked(&leader.replica).findings, Vec::<String>::new());
+}
+
+#[test]
+fn repair_replaces_an_item_that_expired_after_the_pass_saw_it() {
+    let mut leader = partition();
+    merge(&mut leader, 1, 500, Some(1));
+    merge(&mut leader, 1, 501, None);
+    let renewal = RepairAction::Replace { version: version(600), item: Some(put("put a=1 x=2").item) };
+    tell(&mut leader, repair(1, 500, renewal));
+    let mut source = partition();
+    merge(&mut source, 1, 600, Some(2));
+    assert_eq!(stored(&leader, 1), stored(&source, 1));
 }
 
 #[test]
