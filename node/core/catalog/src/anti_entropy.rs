@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::{Catalog, CatalogRefusal, Change, GlobalTableChange, Outcome, Stamp, step::done_if};
+use crate::{Catalog, CatalogRefusal, Change, GlobalTableChange, Outcome, ReplicaStatus, Stamp, step::done_if};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_item::{Key, KeyPart, RegionId, TableId, Timestamp};
@@ -287,6 +287,32 @@ impl PassChange {
 pub fn is_replicated(catalog: &Catalog, table: TableId) -> bool {
     let global = catalog.regions().own().zip(catalog.regions().table(table));
     global.is_some_and(|(own, global)| global.partners(own).next().is_some())
+}
+
+/// Refuses to let the replica in `leaving` go while that would decide undecided items: the remaining regions then copy
+/// all their items to each other, which keeps every one. Never refuses before [`ANTI_ENTROPY_FORMAT`], which has the
+/// first passes.
+pub(crate) fn check_departure(catalog: &Catalog, table: TableId, leaving: RegionId) -> Result<(), CatalogRefusal> {
+    let (Some(passes), Some(global), Some(description)) =
+        (catalog.anti_entropy.tables.get(&table), catalog.regions().table(table), catalog.table_by_id(table))
+    else {
+        return Ok(());
+    };
+    let staying = global.replicas.iter().filter(|(region, replica)| {
+        **region != leaving && matches!(replica.status, ReplicaStatus::Creating | ReplicaStatus::Active)
+    });
+    let only_there = passes.undecided().into_values().filter(|item| item.holders == [leaving]).count() as u64;
+    // Resolving needs all regions, so a refusal would make it impossible to remove a dead one.
+    let is_stalled = passes.running.as_ref().is_some_and(|pass| pass.problem.is_some());
+    if only_there == passes.undecided_count() || staying.count() < 2 || is_stalled {
+        return Ok(());
+    }
+    let name = &description.name;
+    Err(CatalogRefusal::Invalid(format!(
+        "The table has undecided items, which would be copied to all remaining regions if a replica left now. List \
+         them with `stator regions differences {name}` and resolve them first. If a region is gone for good, run \
+         `stator regions verify {name}`, and retry when it has failed."
+    )))
 }
 
 /// Forgets the passes of tables that were deleted or have no other replica any more.

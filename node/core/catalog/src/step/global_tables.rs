@@ -11,6 +11,7 @@ use crate::{
     Billing, Catalog, CatalogRefusal, GlobalTable, GlobalTableChange, Outcome, RegionChange, ReplicaAction,
     ReplicaStatus, ReplicaUpdate, Stamp, StreamUpdate, StreamView, TableDescription, TableReplica, TableStatus,
     TableUpdate,
+    anti_entropy::check_departure,
     global_table::{
         is_disassociating, is_idle, is_leaving, is_news,
         settings::{ReplicaSettings, SettingName, SharedSettings, spec},
@@ -89,6 +90,9 @@ fn update_replicas(
         _ => updated(catalog, &global, (own, &own_name), &table, &update)?,
     };
     check_idle(&global, &table, (own, region), &replica.status)?;
+    if matches!(update.action, ReplicaAction::Delete | ReplicaAction::Disassociate) {
+        check_departure(catalog, table.id, region)?;
+    }
     catalog.check_busy_tables()?;
     let is_new = replica.status == ReplicaStatus::Creating;
     if is_new && table.stream().is_none() {
@@ -386,6 +390,9 @@ pub(super) fn leave(catalog: &mut Catalog, table: TableId) -> Result<bool, Catal
     const WANTED: ReplicaStatus = ReplicaStatus::Deleting { here: true };
     if is_disassociating(catalog, table) {
         return Err(CatalogRefusal::ReplicasBusy);
+    }
+    if !before.is_deleting(own) {
+        check_departure(catalog, table, own)?;
     }
     let mut global = GlobalTable::clone(before);
     if let Some(replica) = global.replicas.get_mut(&own).filter(|own| own.status != WANTED) {

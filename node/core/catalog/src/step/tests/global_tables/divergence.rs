@@ -1,7 +1,12 @@
 //! The catalog notices when a table differs from its replicas, or from its former replicas.
 
 use super::*;
-use crate::global_table::{expires_by, is_split_from};
+use crate::{
+    anti_entropy::{Pass, TablePasses, UndecidedItem},
+    global_table::{expires_by, is_split_from},
+};
+use stator_item::{Key, KeyPart, Timestamp};
+use std::sync::Arc;
 
 fn set_time_to_live(catalog: &mut Catalog, enabled: bool) {
     let table = table_id(catalog);
@@ -48,6 +53,35 @@ fn a_disassociated_table_is_not_split_from_its_group() {
     settle(&mut away);
     leave(&mut away);
     assert!(!is_split_from(&away, table_id(&away), (own(&home), GROUP)));
+}
+
+#[test]
+fn a_departure_is_refused_if_it_would_spread_undecided_items_that_can_be_resolved() {
+    let (mut home, away) = two_regions();
+    let (table, east) = (table_id(&home), own(&region("east", &[])));
+    let key = Key { hash: KeyPart::String("k".to_owned()), range: None };
+    let item = UndecidedItem { id: 1, key, version: Timestamp::MIN, holders: vec![own(&away)], contents_differ: false };
+    let finished = Some(Pass { undecided: vec![item], ..Pass::default() });
+    home.anti_entropy.tables.insert(table, Arc::new(TablePasses { finished, ..TablePasses::default() }));
+    let is_refused =
+        |catalog: &Catalog, change: Change| match Catalog::clone(catalog).step(change, &Stamp { now_ms: 1 }) {
+            Ok(_) => false,
+            Err(CatalogRefusal::Invalid(text)) if text.contains("`stator regions differences t`") => true,
+            Err(refusal) => panic!("{refusal}"),
+        };
+    assert!(!is_refused(&home, Change::DeleteTable { name: "t".into() }), "only one replica remains");
+
+    let global = Arc::make_mut(home.global_tables.get_mut(&table).expect("the table is global"));
+    global.replicas.insert(east, TableReplica::new("east".to_owned(), ReplicaStatus::Active));
+    home.disassociable.insert(table);
+    assert!(is_refused(&home, Change::DeleteTable { name: "t".into() }));
+    assert!(is_refused(&home, asked(ReplicaAction::Disassociate, "home")));
+    assert!(is_refused(&home, asked(ReplicaAction::Delete, "east")));
+    assert!(!is_refused(&home, asked(ReplicaAction::Delete, "away")), "the item goes with its only holder");
+
+    let passes = Arc::make_mut(home.anti_entropy.tables.get_mut(&table).expect("it has passes"));
+    passes.running = Some(Pass { problem: Some("region east is unreachable".to_owned()), ..Pass::default() });
+    assert!(!is_refused(&home, asked(ReplicaAction::Delete, "east")), "a dead region can be removed");
 }
 
 #[test]
