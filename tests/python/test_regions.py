@@ -85,7 +85,7 @@ def test_three_clusters_become_a_full_mesh(region):
 def test_what_cannot_be_linked_is_told_why(region):
     us, eu = region("us-east-1"), region("eu-west-1")
     twin, other = region("us-east-1"), region("us-west-2", "--account-id", "123456789012")
-    assert "fixed at a cluster's first start" in twin.link(us)
+    assert "first run `stator regions remove us-east-1`" in twin.link(us)
     assert "begin one of them anew with --account-id" in other.link(us)
     assert "both are the same cluster" in us.link(us)
     assert "STATOR_REGION_SECRET" in eu.run("add", us.address)
