@@ -161,10 +161,12 @@ impl Process {
 }
 
 /// Whether the sender's data directory has everything that `known` had written. The history lacks starts that were
-/// long ago or by an older release; then only the start counter decides.
+/// long ago or by an older release; then only the start counter decides. But only this release has generations, and it
+/// always leaves a history, so a sender without one is a copy from before the upgrade or was downgraded.
 fn descends_from(hello: &Hello, known: &Incarnation) -> bool {
     let recorded = hello.history.iter().find(|earlier| earlier.start_counter == known.start_counter);
     hello.start_counter > known.start_counter
+        && (known.generation == 0 || !hello.history.is_empty())
         && recorded.is_none_or(|own| own.process_id == known.process_id && own.generation >= known.generation)
 }
 
@@ -203,7 +205,6 @@ mod tests {
             (&[(5, 50, 8), (6, 60, 0)], "a crash before the last generation was sent"),
             (&[(5, 50, 7), (7, 70, 0), (8, 80, 0)], "restarts that the witness missed"),
             (&[(900, 9, 0), (901, 10, 0)], "more restarts than the history holds"),
-            (&[(6, 60, 0)], "an older release, which sends no history"),
         ] {
             assert_eq!(restarted_witness().check(&hello(incarnations), NOW), Ok(()), "{case}");
         }
@@ -219,6 +220,14 @@ mod tests {
         ] {
             assert_eq!(restarted_witness().check(&hello(incarnations), NOW), STALE, "{case}");
         }
+    }
+
+    #[test]
+    fn a_process_without_history_is_accepted_only_until_its_node_was_upgraded() {
+        let (processes, without_history) = (Processes::new(NodeId(1)), hello(&[(6, 60, 0)]));
+        drop(processes.accept(&hello(&[(5, 50, 0)]), NOW));
+        assert_eq!(processes.check(&without_history, NOW), Ok(()), "a restart or upgrade of the previous release");
+        assert_eq!(restarted_witness().check(&without_history, NOW), STALE, "a copy from before the upgrade");
     }
 
     #[test]
