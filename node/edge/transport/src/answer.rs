@@ -56,9 +56,16 @@ impl link_server::Link for Answerer {
             if hello.process_id == local.identity.process {
                 return Err(Status::failed_precondition("the node has probed itself"));
             }
-            local.would_trust(&hello, &caller).map_err(|mistrust| self.refuse(&hello.cluster_id, mistrust))?;
+            let verified = !local.links_are_suspended.load(Ordering::SeqCst);
+            local.would_trust(&hello, &caller).map_err(|mistrust| match mistrust {
+                // This process may be the copy, so it must not hold up the other one.
+                Mistrust::InUse(node) if node == local.identity.node && !verified => {
+                    Status::unavailable("the node is starting")
+                }
+                mistrust => self.refuse(&hello.cluster_id, mistrust),
+            })?;
             let (hello, peer_addresses) = (Some(local.introduction().probe()), local.addresses.addresses());
-            let answer = Batch { hello, peer_addresses, ..Batch::default() };
+            let answer = Batch { hello, peer_addresses, verified, ..Batch::default() };
             return Ok(Response::new(Box::pin(stream::iter([Ok(answer)]))));
         }
         if local.links_are_suspended.load(Ordering::SeqCst) {

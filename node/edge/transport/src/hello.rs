@@ -110,6 +110,9 @@ impl Introduction<'_> {
         if hello.to_node_id != own.node.0 && hello.lane != PROBE_LANE {
             return Err(Mistrust::Misdirected(format!("this is node {}, not {}", own.node, hello.to_node_id)));
         }
+        if node == own.node && hello.lane == PROBE_LANE {
+            return Err(Mistrust::InUse(node));
+        }
         if node == own.node {
             return Err(Mistrust::Misdirected(format!("this is node {node} itself")));
         }

@@ -2,6 +2,7 @@
 //!
 //! A probe has two purposes. It finds nodes whose addresses have changed. And it lets every reachable node refuse a
 //! copied data directory before any node accepts it: a node that was down may not know that the copy is outdated.
+//! Such a node catches up through its own probes, by recording the running processes that answer them.
 
 use crate::{
     dial::{Demand, dial},
@@ -85,8 +86,16 @@ async fn probe(local: &Local, address: &str) -> Result<Vec<String>, Status> {
     let request = Batch { hello: Some(local.introduction().probe()), ..Batch::default() };
     let mut answers = LinkClient::new(channel).open(stream::iter([request])).await?.into_inner();
     let answer = answers.message().await?.unwrap_or_default();
-    if let Some(hello) = answer.hello.filter(|hello| local.would_trust(hello, &Caller::Known).is_ok()) {
-        local.learn_address(&hello);
+    if let Some(hello) = &answer.hello {
+        // Record a running process now, because a copy of its directory may be the first to open a link.
+        let trusted = if answer.verified {
+            local.trust(hello, &Caller::Known).map(drop)
+        } else {
+            local.would_trust(hello, &Caller::Known)
+        };
+        if trusted.is_ok() {
+            local.learn_address(hello);
+        }
     }
     Ok(answer.peer_addresses)
 }

@@ -45,3 +45,24 @@ async fn discovery_ignores_a_node_of_another_authority() {
     assert_eq!(one.network.verify_start(std::slice::from_ref(&foreign.address)).await, Ok(()));
     assert_eq!(one.unreachable(2).await, "its address is not known here");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_probe_records_a_running_node_but_not_a_starting_one() {
+    let (returning, running, starting) = (announcing(1, 1).await, announcing(2, 5).await, announcing(3, 5).await);
+    running.network.set_generation(900);
+    returning.network.suspend_links();
+    starting.network.suspend_links();
+    assert_eq!(returning.network.verify_start(&[running.address.clone(), starting.address.clone()]).await, Ok(()));
+    let recorded = returning.network.incarnations();
+    assert_eq!((recorded.len(), recorded[&NodeId(2)].generation), (1, 900));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_objects_to_a_probe_from_its_own_copy_unless_it_is_starting() {
+    let (original, copy) = (announcing(2, 5).await, announcing(2, 6).await);
+    let seeds = [original.address.clone()];
+    assert_eq!(copy.network.discover(&seeds).await.as_deref(), Some("another process is running as node 2"));
+    assert!(!copy.network.is_stale());
+    original.network.suspend_links();
+    assert_eq!(copy.network.discover(&seeds).await, None);
+}
