@@ -88,7 +88,8 @@ pub(crate) fn survey(host: &Host) -> Result<Survey, DiskError> {
 pub struct Plan {
     change: Recover,
     pub record: Recovery,
-    /// The tables of which some partition, or a partition of an index, has no surviving replica.
+    /// The tables of which some partition, or a partition of an index, has no surviving replica, or would restart
+    /// from one that a membership plan was adding and that may not have been filled yet.
     pub(crate) incomplete_tables: BTreeSet<String>,
 }
 
@@ -117,8 +118,12 @@ impl Plan {
             Some(None) => Err(RecoveryError::NoCatalog),
             _ if change.groups.is_empty() => Err(RecoveryError::NotNeeded),
             _ => {
-                let emptied = change.groups.iter().filter(|(_, survivor)| survivor.is_none());
-                let tables = emptied.filter_map(|(id, _)| catalog.owning_table(catalog.partition(*id)?.table));
+                let incomplete = stuck().filter(|partition| {
+                    let survivor = change.groups.get(&partition.id).copied().flatten();
+                    let replica = survivor.map(|survivor| survivor.member.replica);
+                    !partition.members.iter().any(|member| Some(member.replica) == replica)
+                });
+                let tables = incomplete.filter_map(|partition| catalog.owning_table(partition.table));
                 let incomplete_tables = tables.map(|table| table.name.clone()).collect();
                 let record = change.record(&catalog, node.environment().clock.wall_ms());
                 Ok(Plan { change, record, incomplete_tables })

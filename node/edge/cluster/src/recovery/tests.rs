@@ -54,6 +54,19 @@ fn a_group_begins_anew_from_its_leader_or_else_from_the_newest_log_be_it_of_a_pl
 }
 
 #[test]
+fn a_table_is_incomplete_if_its_survivor_is_only_a_planned_member() {
+    play(async |bench| {
+        let (_, member) = moving(bench).await;
+        for (id, is_incomplete) in [(2, false), (3, false), (5, true)] {
+            bench.wires.mend();
+            survives(bench, id, 0, [(member(id).replica, remains(false, 1, 1, 1))].into());
+            let plan = Plan::make(&bench.node(1)).await.unwrap();
+            assert_eq!(plan.incomplete_tables.contains("t"), is_incomplete, "node {id}");
+        }
+    });
+}
+
+#[test]
 fn nothing_is_recovered_unless_the_silent_are_named_and_the_living_do_their_part() {
     play(async |bench| {
         let (_, member) = moving(bench).await;
