@@ -278,11 +278,25 @@ async fn write(
         };
         for names in unknown {
             let defined = define(gateway, handler.call, names, handler.deadline).await;
-            // What was written is written: any other error would say that it is not.
-            defined.map_err(|error| if is_write(handler.operation) { ApiError::internal() } else { error })?;
+            defined.map_err(|error| reply_error(handler.operation, error))?;
         }
     }
     Err(ApiError::internal())
+}
+
+/// The error for an operation that succeeded, but whose reply needs an attribute list that could not be defined.
+///
+/// A write gets an internal error, because no DAX client retries a write after one (see [`Refused`]). The Python client
+/// retries after a `ValidationException`, which would apply the write again.
+fn reply_error(operation: Operation, cause: ApiError) -> ApiError {
+    match operation {
+        // Some of its items may be unprocessed.
+        Operation::BatchWriteItem => ApiError::internal(),
+        _ if is_write(operation) => ApiError::Internal(format!(
+            "The write was applied, so do not repeat it. Its return values cannot be sent: {cause}"
+        )),
+        _ => cause,
+    }
 }
 
 /// The reply that names all nodes.
@@ -321,5 +335,20 @@ struct NoItems;
 impl dax::ListIds for NoItems {
     fn id(&self, _names: &[&str]) -> Option<u64> {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_whose_reply_exceeds_the_quota_is_reported_as_applied() {
+        let quota = || ApiError::Validation("the limit is reached".to_owned());
+        let ApiError::Internal(text) = reply_error(Operation::UpdateItem, quota()) else {
+            panic!("clients would retry")
+        };
+        assert!(text.starts_with("The write was applied") && text.ends_with("the limit is reached"), "{text}");
+        assert!(matches!(reply_error(Operation::GetItem, quota()), ApiError::Validation(_)));
     }
 }
