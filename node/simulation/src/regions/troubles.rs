@@ -391,12 +391,8 @@ pub(crate) fn overflows(seed: u64) -> Played {
         regions.make_global_table().await?;
         regions.cut(1, 2);
         // They fit in one message, but not in one command.
-        for batch in 0..MERGE_ITEMS_MAX / 25 + 2 {
-            let put = |at| json!({"PutRequest": {"Item": {"pk": {"S": format!("{batch}-{at}")}}}});
-            let write = json!({"RequestItems": {"table": (0..25).map(put).collect::<Vec<_>>()}});
-            let is_written =
-                |status, said: &Json| (status == 200 && said["UnprocessedItems"] == json!({})).then_some(());
-            regions.until(1, (Operation::BatchWriteItem, write), is_written).await?;
+        for pk in 0..MERGE_ITEMS_MAX + 20 {
+            regions.put(1, &pk.to_string(), number(1)).await?;
         }
         regions.put(1, "last", number(1)).await?;
         regions.lines.mend_all();

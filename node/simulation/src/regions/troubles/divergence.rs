@@ -157,6 +157,10 @@ pub(crate) fn misses_replica(seed: u64) -> Played {
             regions.done(0, Operation::DeleteTable, json!({})).await?;
         }
         sleep(3 * A_WHILE).await;
+        // The new replica cannot introduce itself before the second region has had time to leave.
+        regions.lines.mend_all();
+        regions.cut(1, 2);
+        sleep(3 * A_WHILE).await;
         regions.lines.mend_all();
         regions.have([2], "acknowledged", number(1)).await?;
         await_replicas(regions, 2, usize::from(!seed.is_multiple_of(2))).await
