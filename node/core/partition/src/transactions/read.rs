@@ -1,12 +1,14 @@
 //! Reads that must not show half of a transaction.
 
-use super::{Decision, IntendedChange, Intent, ItemVersion, ShowDecision, TransactGet, TransactGot};
+use super::{
+    Decision, IntendedChange, Intent, ItemVersion, ShowDecision, TRANSACTION_BYTES_MAX, TransactGet, TransactGot,
+};
 use crate::{
     command::{Answer, Read},
     effects::EntryNumber,
     insights::AskedKey,
     items::{Get, Got, got_item, item_row_key},
-    reply::Reply,
+    reply::{Refusal, Reply},
     rows::{ReadError, ReadRow, ReadRows},
     state::{PartitionState, ReadState},
 };
@@ -77,19 +79,14 @@ impl Read for TransactGet {
 
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
         match state.table_with(self.gets.iter().map(|get| &get.key)) {
-            Ok(table) => get(self, table, state, rows).map(Ok),
+            Ok(table) => get(self, table, state, rows),
             Err(refusal) => Ok(Err(refusal)),
         }
     }
 }
 
 /// Items with their versions. State and rows are of the same moment.
-fn get(
-    command: &TransactGet,
-    table: &TableDescription,
-    state: &ReadState,
-    rows: &dyn ReadRow,
-) -> Result<Reply, ReadError> {
+fn get(command: &TransactGet, table: &TableDescription, state: &ReadState, rows: &dyn ReadRow) -> Answer {
     let one = |get: &Get| -> Result<Option<TransactGot>, ReadError> {
         let row_key = item_row_key(table, &get.key);
         let is_written =
@@ -111,5 +108,15 @@ fn get(
         };
         Ok(Some(TransactGot { version: ItemVersion::Item(row.header.written), got }))
     };
-    Ok(Reply::TransactGot(command.gets.iter().map(one).collect::<Result<_, _>>()?))
+    let (mut items, mut bytes) = (Vec::with_capacity(command.gets.len()), 0);
+    for get in &command.gets {
+        let item = one(get)?;
+        bytes += item.as_ref().map_or(0, |item| item.got.read_bytes);
+        // The coordinator would refuse it, too, but only after up to 40 MB were in memory.
+        if bytes > TRANSACTION_BYTES_MAX {
+            return Ok(Err(Refusal::TransactionTooLarge));
+        }
+        items.push(item);
+    }
+    Ok(Ok(Reply::TransactGot(items)))
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     Ask,
     items::Got,
-    testing::features::{bytes_of, put_of_size, restart, written},
+    testing::features::{bytes_of, key_of, put_of_size, restart, written},
     transactions::{Committed, Intended, TRANSACTION_BYTES_MAX, TransactGot},
 };
 
@@ -181,4 +181,18 @@ fn an_item_that_comes_and_goes_within_one_entry_has_that_entry_as_its_version() 
         }
         assert_eq!(transact_get(&leader, &["a=1"]), [Some((ItemVersion::Missing { last_delete }, None))]);
     }
+}
+
+#[test]
+fn a_transactional_read_above_the_size_limit_is_refused_by_the_partition() {
+    let mut leader = Leader::of(table(false, false));
+    let keys: Vec<String> = (0..17).map(|a| format!("a={a}")).collect();
+    for key in &keys {
+        written(&mut leader, &put_of_size(key, TRANSACTION_BYTES_MAX / 16));
+    }
+    let refusal = |count: usize| {
+        let gets = keys[..count].iter().map(|key| Get { key: key_of(key), projection: None }).collect();
+        leader.read(&TransactGet { gets, versions_only: false }.into()).err()
+    };
+    assert_eq!([refusal(16), refusal(17)], [None, Some(Refusal::TransactionTooLarge)]);
 }
