@@ -52,7 +52,7 @@ impl ChangedBy {
     }
 }
 
-/// What happened to one item. Both images are kept, whatever a stream shows of them: consumers differ.
+/// What happened to one item. An image has the item's key and the attributes that the log's consumers read.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChangeRecord {
     /// Given when the record is applied; 0 while it is in flight.

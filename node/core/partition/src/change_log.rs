@@ -1,9 +1,11 @@
 //! The partition's change log: how much of it is kept, and its records in order. Who reads it has a folder of its own (`global_indexes`,
 //! `streams`); what all of them have passed is dropped as entries are applied.
 
+mod images;
 mod read;
 mod size;
 
+pub(crate) use images::Consumers;
 pub(crate) use read::{changes_after, record};
 pub use size::LogSize;
 

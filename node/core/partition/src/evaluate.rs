@@ -49,6 +49,9 @@ pub struct Base<'a> {
     pub state: &'a PartitionState,
     pub overlay: &'a Overlay,
     pub rows: &'a dyn ReadRow,
+    /// Writes are refused once the partition keeps this many bytes for streams. Above zero. Only the leader checks it, so
+    /// nodes may differ.
+    pub stream_quota_bytes: u64,
 }
 
 /// This node's wall clock and its id in timestamps.

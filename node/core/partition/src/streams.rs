@@ -7,7 +7,7 @@ mod state;
 mod tests;
 
 pub(crate) use state::shard_id;
-pub use state::{STREAM_BYTES_MAX, Streams, shard_tail};
+pub use state::{STREAM_BYTES_MAX, Streams, shard_tail, stream_bytes};
 
 use crate::command::answered;
 use bytes::Bytes;

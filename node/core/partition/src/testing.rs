@@ -197,7 +197,12 @@ impl Leader {
             needed.map(|key| (key.clone(), self.replica.store.get(&key).expect("maps can be read"))).collect();
         let is_read_ahead = !matches!(call.command, Command::Finish(_));
         let rows: &dyn ReadRow = if is_read_ahead { &read_ahead } else { &self.replica.store };
-        let base = Base { state: &self.replica.state, overlay: &self.overlay, rows };
+        let base = Base {
+            state: &self.replica.state,
+            overlay: &self.overlay,
+            rows,
+            stream_quota_bytes: crate::streams::STREAM_BYTES_MAX,
+        };
         let regions_ms = self.replica.state.regions().next().and(self.ahead_ms).map(|ms| self.now_ms - ms);
         let now = Now { wall_ms: self.now_ms, regions_ms, node: 1 };
         let evaluated = evaluate(call, &base, now).expect("rows can be read");

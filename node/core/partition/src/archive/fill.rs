@@ -65,7 +65,7 @@ fn fill(turn: &Turn<'_>, reading: &mut Reading<'_>, fill: &Fill) -> Result<Outco
     if fill.items.len() > FILL_ITEMS_MAX || (bytes > FILL_BYTES_MAX && fill.items.len() > 1) {
         return Err(Refusal::Invalid("a command fills in fewer items".to_owned()).into());
     }
-    state.parts.check_room(&state.change_log())?;
+    reading.check_change_log_room()?;
     let (mut effects, options) = (Effects::default(), &WriteOptions::default());
     for (key, item) in &fill.items {
         let table = reading.table_for(key.token())?;

@@ -9,6 +9,7 @@ use crate::{
     reply::{Refusal, Reply},
     rows::ReadError,
     state::PartitionState,
+    streams::stream_bytes,
 };
 use bytes::Bytes;
 use stator_catalog::TableDescription;
@@ -111,6 +112,13 @@ impl<'a> Reading<'a> {
         }
         let table = self.description().ok_or_else(|| Refusal::Unavailable("the table is being made".to_owned()))?;
         Ok(table)
+    }
+
+    /// Refuses a write of items while the change log has reached one of its limits.
+    pub fn check_change_log_room(&self) -> Result<(), Refusal> {
+        let state = self.base.state;
+        state.parts.check_room(&state.change_log())?;
+        if stream_bytes(state) >= self.base.stream_quota_bytes { Err(Refusal::StreamFull) } else { Ok(()) }
     }
 
     pub fn last_timestamp(&self) -> Timestamp {

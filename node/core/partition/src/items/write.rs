@@ -14,6 +14,7 @@ use super::{
     returns,
 };
 use crate::{
+    change_log::Consumers,
     effects::{CountChange, Effects, RowWrite},
     evaluate::{Outcome, Reading, Turn},
     expiry,
@@ -216,11 +217,12 @@ impl Images {
         effects.counts = self.counts(&changed);
         let bytes_max = if is_accepted { u64::MAX } else { COLLECTION_BYTES_MAX };
         let collection_bytes = collection::change(table, key, (options, bytes_max), reading, &mut effects)?;
-        let is_recorded = is_global || table.has_consumer() || reading.is_archived();
-        effects.change = is_recorded.then(|| self.change_record((table, key), version, options.by)).flatten();
+        let consumers = Consumers { table, is_global, is_archived: reading.is_archived() };
+        let record = consumers.exist().then(|| self.change_record((table, key), version, options.by)).flatten();
+        effects.change = record.map(|record| consumers.reduce(record)).transpose()?;
         // Reads what is applied: what is in flight is bounded, and so is what it adds; and so is what was promised.
         if !is_accepted && effects.change.is_some() {
-            reading.state().parts.check_room(&reading.state().change_log())?;
+            reading.check_change_log_room()?;
         }
         Ok(WriteEffects { effects, changed, collection_bytes })
     }

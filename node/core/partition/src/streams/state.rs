@@ -5,12 +5,10 @@
 
 use super::KeepStreams;
 use crate::{
-    change_log::ChangeLog,
     command::Write,
     evaluate::{Outcome, Reading, Turn},
     keys::tag,
     parts::{Applying, Part, PartChange, Split, number, stored},
-    reply::Refusal,
     rows::ReadError,
     state::{PartitionState, Progress},
 };
@@ -21,7 +19,7 @@ use stator_format::first_version;
 use stator_item::PartitionId;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Size of the records that a partition keeps for its streams: then the table's writes are throttled.
+/// The default quota for the records that one partition keeps for its streams. At the quota its writes are throttled.
 pub const STREAM_BYTES_MAX: u64 = 16 << 30;
 
 /// The streams that have shards in a partition.
@@ -55,6 +53,11 @@ impl PartitionState {
         };
         self.parts.streams.0.values().flat_map(Lineage::shards).any(is_due)
     }
+}
+
+/// Bytes of the change records that a partition keeps while a stream has shards in it, up to 1 MiB too many.
+pub fn stream_bytes(state: &PartitionState) -> u64 {
+    if state.has_streams() { state.change_log_bytes() } else { 0 }
 }
 
 fn is_roll_due(shard: &Shard, roll_before_ms: u64, progress: &Progress) -> bool {
@@ -140,13 +143,6 @@ impl Part for Streams {
     fn passed(&self) -> Option<SequenceNumber> {
         let starting = self.0.values().filter_map(|lineage| lineage.shards().first()).map(|shard| shard.starting);
         starting.min().map(|starting| SequenceNumber(starting.0.saturating_sub(1)))
-    }
-
-    fn check_room(&self, log: &ChangeLog<'_>) -> Result<(), Refusal> {
-        match !self.0.is_empty() && log.kept_bytes() >= STREAM_BYTES_MAX {
-            true => Err(Refusal::StreamFull),
-            false => Ok(()),
-        }
     }
 
     /// Each open shard is the parent of one in either half. It is closed with the partition that is split, which keeps its records.

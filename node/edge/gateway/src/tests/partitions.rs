@@ -91,7 +91,12 @@ impl Partition {
             command,
         };
         let mut overlay = Overlay::new(TERM, &self.state, self.state.last_entry());
-        let base = Base { state: &self.state, overlay: &overlay, rows: &self.rows };
+        let base = Base {
+            state: &self.state,
+            overlay: &overlay,
+            rows: &self.rows,
+            stream_quota_bytes: stator_partition::streams::STREAM_BYTES_MAX,
+        };
         let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 }).expect("maps can be read");
         if let Some(effects) = evaluated.effects {
             let mut pack = Pack::default();

@@ -196,7 +196,12 @@ impl Evaluation {
             });
         }
         // Rows are read after the overlay. The overlay drops an effect only when it is in the rows, so every write is seen in one of them.
-        let base = Base { state: &state, overlay: &self.overlay, rows: &LiveRows { rows: &*shared.rows, reach } };
+        let base = Base {
+            state: &state,
+            overlay: &self.overlay,
+            rows: &LiveRows { rows: &*shared.rows, reach },
+            stream_quota_bytes: shared.settings.stream_quota_bytes,
+        };
         let clock = &*shared.environment.clock;
         let regions_ms = state.regions().next().and_then(|_| shared.region_clocks.agreed_ms(clock));
         let now = Now { wall_ms: clock.wall_ms(), regions_ms, node: shared.replica.0 as u32 };

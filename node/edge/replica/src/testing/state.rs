@@ -25,7 +25,12 @@ pub(crate) fn next_entry(machine: &Machine, term: u64, command: impl Into<Comman
     let (id, birth) = (CommandId(shared.environment.random.next_u128()), Timestamp { wall_ms, counter: 0, node: 0 });
     let call = Call { id, birth, attempt: Attempt::First, command: &command.into() };
     let (mut overlay, mut pack) = (Overlay::new(term, &state, state.last_entry()), Pack::default());
-    let base = Base { state: &state, overlay: &overlay, rows: &LiveRows { rows: &*shared.rows, reach: Reach::Disk } };
+    let base = Base {
+        state: &state,
+        overlay: &overlay,
+        rows: &LiveRows { rows: &*shared.rows, reach: Reach::Disk },
+        stream_quota_bytes: shared.settings.stream_quota_bytes,
+    };
     let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 }).unwrap();
     evaluated.reply.unwrap();
     pack.add(evaluated.effects.expect("it changes something"), evaluated.timestamp, &mut overlay);

@@ -38,7 +38,12 @@ fn the_floor_rises_to_the_earlier_of_both_clocks_and_never_falls() {
 
     let command = &moved(&leader, ONE, 0, Some(9), Backfill::Done).into();
     let call = Call { id: CommandId(0), birth: Timestamp::MIN, attempt: Attempt::First, command };
-    let base = Base { state: &leader.replica.state, overlay: &leader.overlay, rows: &leader.replica.store };
+    let base = Base {
+        state: &leader.replica.state,
+        overlay: &leader.overlay,
+        rows: &leader.replica.store,
+        stream_quota_bytes: crate::streams::STREAM_BYTES_MAX,
+    };
     let behind = evaluate(&call, &base, Now { wall_ms: 9_000, regions_ms: Some(50_000), node: 1 }).unwrap();
     assert!(behind.effects.unwrap().parts.contains(&PartChange::Regions(RegionsChange::RaiseFloor(9_000))));
 }

@@ -41,6 +41,8 @@ fn a_read_shows_a_megabyte_at_most_and_goes_through_eight() {
         assert_eq!(stretch(&leader, 1, 9), expected);
     }
     let mut leader = of_view(StreamView::KeysOnly);
+    // The archive needs whole images, so much more is stored than shown.
+    leader.write(&crate::testing::features::keep_chain()).unwrap();
     tell_all(&mut leader, (0..35).map(|a| padded(&format!("put a={a}"), 256 * 1024)));
     assert_eq!(stretch(&leader, 1, 99), (32, 33));
 }

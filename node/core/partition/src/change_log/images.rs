@@ -1,0 +1,94 @@
+//! Decides how much of an item a change record stores.
+//!
+//! | Consumer | Old image | New image |
+//! |---|---|---|
+//! | Stream | whole if its view type shows it | whole if its view type shows it |
+//! | Global index, projection `ALL` | the index's key | whole |
+//! | Global index, other projections | the index's key and projection | the same |
+//! | Vector index, projection `ALL` | whole | whole |
+//! | Other regions | | whole |
+//! | Archive | whole | whole |
+//!
+//! An image always has the table's key and is an ordinary encoded item, so readers need not know what was left out.
+//!
+//! A consumer starts after the last record that was applied before the entry that adds it, and every later write is
+//! evaluated with that entry in view, applied or not. So no consumer reads a record that was reduced without it.
+
+use crate::rows::ReadError;
+use bytes::Bytes;
+use stator_catalog::{GlobalIndex, IndexProjection, StreamView, TableDescription};
+use stator_changelog::ChangeRecord;
+use stator_item::{Item, row};
+
+/// The consumers of a partition's change log.
+#[derive(Clone, Copy)]
+pub(crate) struct Consumers<'a> {
+    /// Has the stream and the global indexes.
+    pub table: &'a TableDescription,
+    /// Whether the table has replicas in other regions.
+    pub is_global: bool,
+    /// Whether a backup or point-in-time recovery reads the changes.
+    pub is_archived: bool,
+}
+
+impl Consumers<'_> {
+    /// Whether a write must leave a change record.
+    pub fn exist(self) -> bool {
+        self.is_global || self.is_archived || self.table.has_consumer()
+    }
+
+    /// Removes the attributes that no consumer reads from the record's images.
+    pub fn reduce(self, mut record: ChangeRecord) -> Result<ChangeRecord, ReadError> {
+        let (needs_whole_old, needs_whole_new) = self.whole_images();
+        if !needs_whole_old && let Some(old) = &record.old_image {
+            let reduced = self.indexed_attributes(old)?;
+            // An index with the projection `ALL` skips a record whose images are equal. They would be if the write
+            // removed all other attributes.
+            if record.new_image.as_ref() != Some(&reduced) || self.full_indexes().next().is_none() {
+                record.old_image = Some(reduced);
+            }
+        }
+        if !needs_whole_new && let Some(new) = &record.new_image {
+            record.new_image = Some(self.indexed_attributes(new)?);
+        }
+        Ok(record)
+    }
+
+    /// Whether a consumer reads the whole old image, and whether one reads the whole new image.
+    fn whole_images(self) -> (bool, bool) {
+        let view = self.table.stream().map(|stream| stream.view);
+        let shows_old = matches!(view, Some(StreamView::OldImage | StreamView::NewAndOldImages));
+        let shows_new = matches!(view, Some(StreamView::NewImage | StreamView::NewAndOldImages));
+        (
+            shows_old || self.is_archived || self.full_indexes().any(|index| index.vector.is_some()),
+            shows_new || self.is_archived || self.is_global || self.full_indexes().next().is_some(),
+        )
+    }
+
+    /// The global indexes with the projection `ALL`.
+    fn full_indexes(&self) -> impl Iterator<Item = &GlobalIndex> {
+        self.table.global_indexes.iter().filter(|index| index.is_fed() && index.projection == IndexProjection::All)
+    }
+
+    /// The attributes of an encoded item that are in the table's key, or that a global index names.
+    fn indexed_attributes(self, image: &Bytes) -> Result<Bytes, ReadError> {
+        let key = &self.table.key;
+        let mut names: Vec<&String> = [&key.hash].into_iter().chain(&key.range).map(|part| &part.name).collect();
+        for index in self.table.global_indexes.iter().filter(|index| index.is_fed()) {
+            names.extend(index.key().map(|part| &part.name).chain(index.projection.included()));
+            if let Some(vector) = &index.vector {
+                names.extend(vector.filters.iter().map(|filter| &filter.name).chain([&vector.attribute]));
+            }
+        }
+        let mut item = Item::new();
+        for name in names {
+            if let Some(value) = row::get_item_attribute(image, name)? {
+                item.insert(name.clone(), value);
+            }
+        }
+        Ok(row::item_encoding(&item).into())
+    }
+}
+
+#[cfg(test)]
+mod tests;
