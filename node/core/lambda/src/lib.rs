@@ -21,5 +21,5 @@ pub use error_table::{LambdaError, ThrottleReason, Wire};
 pub use names::FunctionReference;
 pub use operation::Reply;
 pub use request::HttpRequest;
-pub use route::{Operation, Routed, query, route};
+pub use route::{CODE_BODY_BYTES_MAX, Operation, Routed, query, route};
 pub use session::{Session, SessionKey};

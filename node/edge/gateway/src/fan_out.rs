@@ -1,5 +1,6 @@
 //! Requests that need several commands: batches, pages of a query or scan, searches, counts of items.
 
+use crate::reply_memory::{PAGE_BYTES_MAX, ReplyMemory};
 use bytes::Bytes;
 use futures::{
     FutureExt, StreamExt,
@@ -11,7 +12,7 @@ use stator_api::{
 };
 use stator_catalog::{TableDescription, TokenRange};
 use stator_cluster::{Consistency, Deadline, Door};
-use stator_item::{TableId, Token};
+use stator_item::{TableId, Token, size::ITEM_BYTES_MAX};
 use stator_partition::{
     Ask, Refusal, Reply,
     items::{Count, IndexCount, Page},
@@ -38,16 +39,32 @@ pub(crate) fn consistency(read: ReadConsistency) -> Consistency {
 pub(crate) async fn batch(
     door: &dyn Door,
     commands: Vec<BatchCommand>,
+    memory: &ReplyMemory<'_>,
     deadline: Deadline,
 ) -> Vec<Result<Reply, Refusal>> {
     let mut outcomes = Vec::with_capacity(commands.len());
+    let bytes_max = (commands.len() * ITEM_BYTES_MAX).min(BATCH_BYTES_MAX as usize);
+    let is_repeatable = commands.iter().all(|one| !one.command.is_write());
+    if let Some(first) = commands.first().filter(|_| is_repeatable)
+        && let Err(refusal) = memory.reserve_for_batch(first.table, commands.len(), bytes_max)
+    {
+        return vec![Err(refusal)];
+    }
     let mut running = stream::iter(commands)
-        .map(|BatchCommand { table, token, consistency: read, command }| {
-            door.submit(table, token, command, consistency(read), deadline)
+        .map(|BatchCommand { table, token, consistency: read, command }| async move {
+            if memory.is_short() {
+                return Err(Refusal::Overloaded);
+            }
+            // Reserve here and not in the loop below, which sees an item only after all items before it.
+            let outcome = door.submit(table, token, command, consistency(read), deadline).await;
+            if is_repeatable { memory.admit_to_batch(table, outcome, bytes_max) } else { outcome }
         })
         .buffered(BATCH_CONCURRENT_MAX);
     let mut read_bytes = 0;
     while let Some(outcome) = running.next().await {
+        if memory.is_short() {
+            return vec![Err(Refusal::Overloaded)];
+        }
         if let Ok(Reply::Got(got)) = &outcome {
             read_bytes += got.read_bytes;
         }
@@ -65,6 +82,7 @@ pub(crate) async fn pages(
     table: &TableDescription,
     paging: &mut Paging,
     read: ReadConsistency,
+    memory: &ReplyMemory<'_>,
     deadline: Deadline,
 ) -> Result<(), ApiError> {
     while let Some(token) = paging.next_token() {
@@ -72,13 +90,18 @@ pub(crate) async fn pages(
         let table_id = paging.table_id(table);
         let tokens = door.partition_tokens(table_id, token).ok_or_else(ApiError::unavailable)?;
         let outcome = door.submit(table_id, token, paging.page(tokens), consistency(read), deadline).await;
-        paging.absorb(tokens, Page::answered(outcome)?);
+        paging.absorb(tokens, Page::answered(memory.admit(outcome, PAGE_BYTES_MAX))?);
     }
     Ok(())
 }
 
 /// Searches all partitions of an index that may have results, several at once.
-pub(crate) async fn search(door: &dyn Door, searching: &mut Searching, deadline: Deadline) -> Result<(), ApiError> {
+pub(crate) async fn search(
+    door: &dyn Door,
+    searching: &mut Searching,
+    memory: &ReplyMemory<'_>,
+    deadline: Deadline,
+) -> Result<(), ApiError> {
     let index_id = searching.index_id();
     let mut waiting: Vec<(TokenRange, Option<Bytes>)> = match searching.token() {
         Some(token) => door.partition_tokens(index_id, token).into_iter().map(|tokens| (tokens, None)).collect(),
@@ -95,7 +118,7 @@ pub(crate) async fn search(door: &dyn Door, searching: &mut Searching, deadline:
             let token = searching.token().unwrap_or(tokens.first);
             let stretch =
                 door.submit(index_id, token, searching.stretch(tokens, after), Consistency::Eventual, deadline);
-            running.push(stretch.map(move |outcome| (tokens, outcome)));
+            running.push(stretch.map(move |outcome| (tokens, memory.admit(outcome, PAGE_BYTES_MAX))));
         }
         let Some((tokens, outcome)) = running.next().await else { return Ok(()) };
         if let Some(last) = searching.absorb(outcome?)? {

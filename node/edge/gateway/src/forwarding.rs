@@ -90,7 +90,7 @@ impl Gateway {
         }
         let received = self.receive_whole(&head, body);
         let id = self.ids.next();
-        let call = Call::new(&id, &head, peer, &received);
+        let call = Call::new(self, &id, &head, peer, &received);
         let response = self.answer(service, &call).await;
         let headers = response.headers().iter();
         let headers = headers.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec().into())).collect();

@@ -13,6 +13,7 @@ use crate::{
     receive::ReceivedRequest,
     reply,
     reply_body::ReplyBody,
+    reply_memory::{ReplyPool, SlowReaders},
     request_id::RequestIds,
     service::Call,
     settings::Settings,
@@ -97,6 +98,8 @@ pub struct Gateway {
     pub(crate) requests: Arc<Budget>,
     pub(crate) bodies: Arc<Budget>,
     pub(crate) waiters: Arc<Budget>,
+    pub(crate) replies: Arc<ReplyPool>,
+    pub(crate) slow_readers: Arc<SlowReaders>,
 }
 
 /// Instead of a response, the connection is closed.
@@ -109,6 +112,7 @@ impl Gateway {
     pub fn new(parts: GatewayParts) -> Arc<Gateway> {
         let GatewayParts { environment, door, tables, ready, registry, settings, functions, logs, links, .. } = parts;
         let metrics = Metrics::new(&mut registry.lock());
+        let replies = ReplyPool::new(settings.replies_bytes_max, metrics.reply_bytes.clone());
         Arc::new(Gateway {
             functions,
             logs,
@@ -125,6 +129,8 @@ impl Gateway {
             requests: Budget::new(settings.requests_max),
             bodies: Budget::new(settings.bodies_bytes_max),
             waiters: Budget::new(settings.waiters_max),
+            slow_readers: SlowReaders::new(replies.clone(), settings.body_wait_max, metrics.slow_readers.clone()),
+            replies,
             coordinator: Coordinator::new(door.clone(), tables.clone(), environment.clone()),
             dax_door: parts.dax_door,
             accelerators: parts.accelerators,
@@ -155,6 +161,9 @@ impl Gateway {
         if head.method == Method::HEAD {
             response = reply::without_body(response);
         }
+        if let Some(pending) = &response.body().pending {
+            self.slow_readers.watch(pending, &client.abort, &self.environment);
+        }
         if !client.is_known() {
             let unsent = client.reserve_reply(response.body().len()).ok_or(CloseConnection)?;
             response = response.map(|body| body.guarded(unsent));
@@ -169,7 +178,7 @@ impl Gateway {
         let received_at = self.environment.clock.elapsed();
         let received = ReceivedRequest { received_at, is_read_whole: true, outcome };
         let id = self.ids.next();
-        let call = Call::new(&id, &head, Peer::default(), &received);
+        let call = Call::new(self, &id, &head, Peer::default(), &received);
         let service = DynamoDb { operation: Some(operation), ..DynamoDb::default() };
         let response = self.answer(service, &call).await;
         (response.status().as_u16(), response.body().pieces().flatten().copied().collect())

@@ -13,6 +13,7 @@ use stator_api::{
     },
 };
 use stator_catalog::{GlobalIndex, TableDescription};
+use stator_item::size::ITEM_BYTES_MAX;
 use stator_mutants::Mutant;
 use stator_partition::{Refusal, Reply};
 use std::sync::Arc;
@@ -23,6 +24,11 @@ pub(crate) type Outcomes = Vec<Result<Reply, Refusal>>;
 /// The global or vector index of that name.
 fn global_index<'a>(table: &'a TableDescription, name: Option<&str>) -> Option<&'a GlobalIndex> {
     table.global_indexes.iter().find(|index| Some(index.name.as_str()) == name)
+}
+
+/// Records the commands of a batch for the audit log, and sends them to their partitions.
+pub(crate) async fn submit_batch(handler: &OperationHandler<'_>, commands: Vec<BatchCommand>) -> Outcomes {
+    fan_out::batch(handler.door, Trail::batch(handler, commands), &handler.call.reply_memory, handler.deadline).await
 }
 
 impl OperationHandler<'_> {
@@ -51,7 +57,8 @@ impl OperationHandler<'_> {
         let (mut routed, read) = (input.command(table)?, consistency(input.consistency()));
         routed.command.set_writer(self.writer);
         Trail::command(self, table.id, &routed.command);
-        Ok(self.door.submit(table.id, routed.token, routed.command, read, self.deadline).await)
+        let outcome = self.door.submit(table.id, routed.token, routed.command, read, self.deadline).await;
+        Ok(self.call.reply_memory.admit(outcome, ITEM_BYTES_MAX))
     }
 
     /// Carries out a Query or Scan. Returns its table, too, which may be another one than at first.
@@ -61,14 +68,15 @@ impl OperationHandler<'_> {
     ) -> Result<(Arc<TableDescription>, Paging), ApiError> {
         let action = TableAction { index: input.index(), ..self.operation.on(input.table()) };
         let mut table = self.authorized_table(action).await?;
-        let mut paging = input.paging(&table)?;
-        let mut paged = fan_out::pages(self.door, &table, &mut paging, input.consistency(), self.deadline).await;
+        let (mut paging, memory) = (input.paging(&table)?, &self.call.reply_memory);
+        let mut paged =
+            fan_out::pages(self.door, &table, &mut paging, input.consistency(), memory, self.deadline).await;
         if matches!(paged, Err(ApiError::ResourceNotFound(_)))
             && let Some(successor) = self.find_recreated_table(&table, action).await?
         {
             table = successor;
             paging = input.paging(&table)?;
-            paged = fan_out::pages(self.door, &table, &mut paging, input.consistency(), self.deadline).await;
+            paged = fan_out::pages(self.door, &table, &mut paging, input.consistency(), memory, self.deadline).await;
         }
         paged?;
         Ok((table, paging))
@@ -79,12 +87,12 @@ impl OperationHandler<'_> {
         let action = TableAction { index: Some(&input.index_name), ..self.operation.on(&input.table) };
         let table = self.authorized_table(action).await?;
         let mut searching = input.begin(&table)?;
-        let mut searched = fan_out::search(self.door, &mut searching, self.deadline).await;
+        let mut searched = fan_out::search(self.door, &mut searching, &self.call.reply_memory, self.deadline).await;
         if matches!(searched, Err(ApiError::ResourceNotFound(_)))
             && let Some(successor) = self.find_recreated_table(&table, action).await?
         {
             searching = input.begin(&successor)?;
-            searched = fan_out::search(self.door, &mut searching, self.deadline).await;
+            searched = fan_out::search(self.door, &mut searching, &self.call.reply_memory, self.deadline).await;
         }
         searched?;
         searching.render(&mut self.out)
@@ -106,7 +114,7 @@ impl OperationHandler<'_> {
     pub(crate) async fn read_batch(&mut self, input: &BatchGetItem) -> Result<(TablesByName, Outcomes), ApiError> {
         let operation = self.operation;
         let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
-        let outcomes = fan_out::batch(self.door, Trail::batch(self, input.commands(&tables)?), self.deadline).await;
+        let outcomes = submit_batch(self, input.commands(&tables)?).await;
         Ok((tables, outcomes))
     }
 
@@ -115,7 +123,7 @@ impl OperationHandler<'_> {
         let operation = self.operation;
         let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
         let commands = self.with_writer(input.commands(&tables)?);
-        let outcomes = fan_out::batch(self.door, Trail::batch(self, commands), self.deadline).await;
+        let outcomes = submit_batch(self, commands).await;
         Ok((tables, outcomes))
     }
 

@@ -22,6 +22,8 @@ pub(crate) async fn many_items<T: ManyItems>(handler: &mut OperationHandler<'_>)
 pub(crate) async fn batch_get(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = BatchGetItem::parse(handler.body)?;
     let (tables, outcomes) = handler.read_batch(&input).await?;
+    // With room for base64, because a buffer that grows is copied, and needs its memory twice meanwhile.
+    handler.out.reserve(handler.call.reply_memory.read_bytes() / 8 * 11);
     input.render(&tables, outcomes, &mut handler.out)
 }
 

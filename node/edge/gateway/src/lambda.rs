@@ -6,13 +6,16 @@ use crate::{
     gateway::Gateway,
     reply,
     reply_body::ReplyBody,
+    reply_memory::PendingReply,
     request_id::RequestId,
     service::{Call, Refusal, Service},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, request};
 use stator_api::{ApiError, arn::Owner, sigv4::is_lambda_path};
 use stator_invocation::{Answer, RequestContext};
-use stator_lambda::{HttpRequest, LambdaError, Routed, Wire, lineage::TRACE_HEADER, query, request::Header, route};
+use stator_lambda::{
+    CODE_BODY_BYTES_MAX, HttpRequest, LambdaError, Routed, Wire, lineage::TRACE_HEADER, query, request::Header, route,
+};
 use std::borrow::Cow;
 
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
@@ -100,13 +103,30 @@ impl Gateway {
     /// Serves a function's zip to a client that has a token for it.
     pub(crate) async fn code(&self, token: &str, id: &RequestId) -> Response<ReplyBody> {
         let Some(functions) = &self.functions else { return reply::text(StatusCode::NOT_FOUND, "", id) };
+        let try_again = || reply::text(StatusCode::SERVICE_UNAVAILABLE, "try again\n", id);
+        let refuse = || reply::text(StatusCode::FORBIDDEN, "The token is unknown or has expired.\n", id);
         let Some(_permit) = Permit::acquire(&self.requests, &self.metrics.requests_in_flight) else {
-            return reply::text(StatusCode::SERVICE_UNAVAILABLE, "try again\n", id);
+            return try_again();
         };
-        match functions.fetch_code(token).await {
-            Ok(Some(zip)) => reply::typed(200, zip, HeaderValue::from_static("application/zip")),
-            Ok(None) => reply::text(StatusCode::FORBIDDEN, "The token is unknown or has expired.\n", id),
-            Err(_) => reply::text(StatusCode::SERVICE_UNAVAILABLE, "try again\n", id),
+        // The token is checked first, so that an unauthenticated client cannot queue for memory.
+        let download = match functions.fetch_code(token) {
+            Ok(Some(download)) => download,
+            Ok(None) => return refuse(),
+            Err(_) => return try_again(),
+        };
+        let reserving = self.replies.reserve(CODE_BODY_BYTES_MAX);
+        let Some(mut reservation) = self.environment.timeout(self.settings.request_time_max, reserving).await else {
+            return try_again();
+        };
+        match download.await {
+            Ok(Some(zip)) => {
+                reservation.force_to(zip.len());
+                let mut response = reply::typed(200, zip, HeaderValue::from_static("application/zip"));
+                response.body_mut().pending = Some(PendingReply::new(reservation));
+                response
+            }
+            Ok(None) => refuse(),
+            Err(_) => try_again(),
         }
     }
 }

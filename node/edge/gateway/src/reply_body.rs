@@ -1,5 +1,6 @@
 //! The body of every response, in pieces: items are sent from where they were read, without a copy.
 
+use crate::reply_memory::PendingReply;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use std::{
@@ -11,7 +12,11 @@ use std::{
 };
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ReplyBody(VecDeque<Bytes>);
+pub(crate) struct ReplyBody {
+    pieces: VecDeque<Bytes>,
+    /// The memory of a large reply. It is held until the last piece is written.
+    pub pending: Option<Arc<PendingReply>>,
+}
 
 impl ReplyBody {
     /// Bytes that are not sent yet.
@@ -20,13 +25,28 @@ impl ReplyBody {
     }
 
     pub fn pieces(&self) -> impl Iterator<Item = &Bytes> {
-        self.0.iter()
+        self.pieces.iter()
     }
 
     /// Drops `guard` only after the last byte was sent. The body itself is dropped earlier, as the connection takes its pieces.
     pub fn guarded<G: Send + Sync + 'static>(self, guard: G) -> ReplyBody {
         let guard = Arc::new(guard);
-        self.0.into_iter().map(|bytes| Bytes::from_owner(Guarded { bytes, _guard: guard.clone() })).collect()
+        let pieces = self.pieces.into_iter().map(|bytes| Bytes::from_owner(Guarded { bytes, _guard: guard.clone() }));
+        ReplyBody { pieces: pieces.collect(), pending: self.pending }
+    }
+
+    /// The next piece for the connection. A large reply is handed over in short pieces, which shows the client's progress.
+    fn next_piece(&mut self) -> Option<Bytes> {
+        let mut piece = self.pieces.pop_front()?;
+        let Some(pending) = &self.pending else { return Some(piece) };
+        if piece.len() > PendingReply::PROGRESS_BYTES {
+            self.pieces.push_front(piece.split_off(PendingReply::PROGRESS_BYTES));
+        }
+        pending.advance(piece.len());
+        if self.pieces.is_empty() {
+            piece = Bytes::from_owner(Guarded { bytes: piece, _guard: pending.clone() });
+        }
+        Some(piece)
     }
 }
 
@@ -44,7 +64,7 @@ impl<G> AsRef<[u8]> for Guarded<G> {
 
 impl FromIterator<Bytes> for ReplyBody {
     fn from_iter<I: IntoIterator<Item = Bytes>>(pieces: I) -> ReplyBody {
-        ReplyBody(pieces.into_iter().filter(|piece| !piece.is_empty()).collect())
+        ReplyBody { pieces: pieces.into_iter().filter(|piece| !piece.is_empty()).collect(), pending: None }
     }
 }
 
@@ -59,11 +79,11 @@ impl Body for ReplyBody {
     type Error = Infallible;
 
     fn poll_frame(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Poll::Ready(self.get_mut().0.pop_front().map(|piece| Ok(Frame::data(piece))))
+        Poll::Ready(self.get_mut().next_piece().map(|piece| Ok(Frame::data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.is_empty()
+        self.pieces.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {

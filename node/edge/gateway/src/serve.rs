@@ -132,10 +132,7 @@ impl Gateway {
             match Abortable::new(serving, registration).await {
                 Ok(Ok(())) => {}
                 Ok(Err(reason)) => tracing::debug!(reason, "a connection broke"),
-                Err(Aborted) => tracing::debug!(
-                    ?peer,
-                    "a stranger's connection was closed: there were too many, or they held too much"
-                ),
+                Err(Aborted) => tracing::debug!(?peer, "a connection was closed to free memory or a connection slot"),
             }
         };
         self.environment.tasks.spawn("connection", Box::pin(tracker.track_future(connection)));

@@ -14,6 +14,7 @@ use crate::{
     receive::{AdmittedRequest, ReceivedRequest},
     reply::{self, ReplyEncoding},
     reply_body::ReplyBody,
+    reply_memory::{self, ReplyMemory},
     request_id::RequestId,
     scaling::Scaling,
     strangers::ClientConnection,
@@ -74,11 +75,18 @@ pub(crate) struct Call<'c> {
     pub peer: Peer,
     pub received: &'c ReceivedRequest,
     pub trail: Trail,
+    pub reply_memory: ReplyMemory<'c>,
 }
 
 impl<'c> Call<'c> {
-    pub fn new(id: &'c RequestId, head: &'c request::Parts, peer: Peer, received: &'c ReceivedRequest) -> Call<'c> {
-        Call { id, head, peer, received, trail: Trail::default() }
+    pub fn new(
+        gateway: &'c Gateway,
+        id: &'c RequestId,
+        head: &'c request::Parts,
+        peer: Peer,
+        received: &'c ReceivedRequest,
+    ) -> Call<'c> {
+        Call { id, head, peer, received, trail: Trail::default(), reply_memory: ReplyMemory::new(&gateway.replies) }
     }
 
     /// The request with its body, or why it was refused.
@@ -174,7 +182,7 @@ impl Gateway {
         if let Ok(admitted) = &received.outcome {
             self.check_trace(&mut head.headers, admitted.caller.as_ref());
         }
-        let mut response = self.answer(service, &Call::new(&id, head, client.peer, &received)).await;
+        let mut response = self.answer(service, &Call::new(self, &id, head, client.peer, &received)).await;
         // The rest of the body would be taken for the next request.
         if !received.is_read_whole && head.version < Version::HTTP_2 {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -186,7 +194,15 @@ impl Gateway {
     pub(crate) async fn answer<S: Service>(&self, mut service: S, call: &Call<'_>) -> Response<ReplyBody> {
         let mut audited = Audited::begin(self, call, S::NAME, service.operation());
         let outcome = match audited.wait_for_room().await {
-            Ok(()) => self.catch_panic(call.id, service.answer(self, call)).await,
+            Ok(()) => loop {
+                if let Err(error) = reply_memory::wait_for_room(self, call).await {
+                    break Some(Err(error.into()));
+                }
+                let outcome = self.catch_panic(call.id, service.answer(self, call)).await;
+                if !call.reply_memory.is_short() {
+                    break outcome;
+                }
+            },
             Err(error) => Some(Err(error.into())),
         };
         self.complete(&service, call, audited, outcome.unwrap_or_else(|| Err(ApiError::internal().into())))
@@ -195,7 +211,7 @@ impl Gateway {
     /// Refuses a request that is for no service, in DynamoDB's format.
     pub(crate) fn refuse(&self, head: &request::Parts, peer: Peer, error: ApiError) -> Response<ReplyBody> {
         let (id, received) = (self.ids.next(), self.refused_unread(error.clone()));
-        let call = Call::new(&id, head, peer, &received);
+        let call = Call::new(self, &id, head, peer, &received);
         self.complete(&DynamoDb::default(), &call, Audited::begin(self, &call, DynamoDb::NAME, None), Err(error))
     }
 
@@ -225,6 +241,7 @@ impl Gateway {
         if !is_complete {
             reply::insert_id(response.headers_mut(), call.id);
         }
+        response.body_mut().pending = call.reply_memory.finish(response.body().len());
         // Another region has the name of its error in its own audit log.
         audited.end(error.clone().or_else(|| (!response.status().is_success()).then(|| "ErrorOfOtherRegion".into())));
         self.record(&CompletedRequest {

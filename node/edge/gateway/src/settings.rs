@@ -40,12 +40,15 @@ pub struct Settings {
     pub attribute_lists_bytes_max: u64,
     /// Most bytes of request bodies in memory at once, all requests together; further ones are throttled. Default 256 MiB.
     pub bodies_bytes_max: usize,
+    /// Most bytes of replies that are being built or sent, all requests together. Further reads wait, and are throttled
+    /// after `request_time_max`. Default 256 MiB.
+    pub replies_bytes_max: usize,
     /// Longest wait for the head of a request, the idle time before it included. Default 75 s.
     pub head_wait_max: Duration,
     /// The same for strangers. Default 10 s.
     pub stranger_wait_max: Duration,
     /// Longest wait for the next piece of a request's body. For strangers it is the limit for the whole body, and longer for a long one.
-    /// Default 20 s.
+    /// Also the longest time for which a client may take nothing of a large reply. Default 20 s.
     pub body_wait_max: Duration,
     /// Longest time that a request is worked on. Default 5 s.
     pub request_time_max: Duration,
@@ -76,6 +79,7 @@ impl Default for Settings {
             attribute_lists_max: 100_000,
             attribute_lists_bytes_max: 64 << 20,
             bodies_bytes_max: 256 << 20,
+            replies_bytes_max: 256 << 20,
             head_wait_max: Duration::from_secs(75),
             stranger_wait_max: Duration::from_secs(10),
             body_wait_max: Duration::from_secs(20),

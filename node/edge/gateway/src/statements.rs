@@ -1,6 +1,6 @@
 //! PartiQL: ExecuteStatement and BatchExecuteStatement.
 
-use crate::{audit::Trail, dynamodb::OperationHandler, fan_out};
+use crate::{audit::Trail, dynamodb::OperationHandler, fan_out, items::submit_batch};
 use stator_api::{
     ApiError,
     operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables},
@@ -32,8 +32,8 @@ impl OperationHandler<'_> {
                 input.render_written(table, outcome, &mut self.out)
             }
             Execution::Read(mut pages) => {
-                let consistency = input.consistency();
-                fan_out::pages(self.door, table, pages.paging_mut(), consistency, self.deadline).await?;
+                let (consistency, memory) = (input.consistency(), &self.call.reply_memory);
+                fan_out::pages(self.door, table, pages.paging_mut(), consistency, memory, self.deadline).await?;
                 input.render_read(table, &pages, &mut self.out)
             }
         }
@@ -50,7 +50,7 @@ impl OperationHandler<'_> {
         }
         input.authorize(|action| self.authorize(action));
         let (batch, commands) = input.commands(&tables);
-        let outcomes = fan_out::batch(self.door, Trail::batch(self, self.with_writer(commands)), self.deadline).await;
+        let outcomes = submit_batch(self, self.with_writer(commands)).await;
         input.render(&tables, &batch, outcomes, &mut self.out)
     }
 }

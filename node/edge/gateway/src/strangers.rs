@@ -86,11 +86,12 @@ impl Strangers {
             open.close(oldest);
             self.metrics.dismissed(StrangerLimit::Connections);
         }
-        open.by_id.insert(id, Stranger { bytes: 0, since: Duration::ZERO, abort });
+        open.by_id.insert(id, Stranger { bytes: 0, since: Duration::ZERO, abort: abort.clone() });
         self.metrics.strangers.set(open.by_id.len() as i64);
         drop(open);
         Arc::new(ClientConnection {
             peer,
+            abort,
             id,
             strangers: self.clone(),
             known_permit: OnceLock::new(),
@@ -167,6 +168,8 @@ struct RequestCounts {
 /// A client's open connection.
 pub(crate) struct ClientConnection {
     pub peer: Peer,
+    /// Closes the connection.
+    pub abort: AbortHandle,
     id: StrangerId,
     strangers: Arc<Strangers>,
     /// Set once the connection is no stranger any more.

@@ -1,6 +1,6 @@
 //! The Streams API: finds streams in the catalog, and reads shards and records from the table's partitions.
 
-use crate::{admission::Permit, dynamodb::OperationHandler, fan_out};
+use crate::{admission::Permit, dynamodb::OperationHandler, fan_out, reply_memory::PAGE_BYTES_MAX};
 use futures::{StreamExt, stream};
 use stator_api::{
     ApiError,
@@ -104,6 +104,7 @@ impl OperationHandler<'_> {
             let command = input.command(iterator, piece.as_millis() as u64);
             let deadline = gateway.deadline_in(gateway.settings.request_time_max);
             let outcome = gateway.door.submit(iterator.table, token, command, Consistency::Strong, deadline).await;
+            let outcome = self.call.reply_memory.admit(outcome, PAGE_BYTES_MAX);
             let read = ReadShard::answered(outcome).map_err(GetRecords::refusal)?;
             let now = gateway.environment.clock.elapsed();
             // A partition with too many waiting requests answers at once. Asking it again would only add to its load.

@@ -13,6 +13,7 @@ mod functions;
 mod logs;
 mod owners;
 mod partitions;
+mod replies;
 mod resource_policies;
 mod services;
 mod strangers;

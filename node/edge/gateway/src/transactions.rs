@@ -11,9 +11,16 @@ use stator_api::{
 use stator_partition::{
     Refusal,
     items::Got,
-    transactions::{PlacedGet, PlacedWrite, RequestToken},
+    transactions::{PlacedGet, PlacedWrite, RequestToken, TRANSACTION_BYTES_MAX},
 };
 use stator_transactions::Transacted;
+
+/// Reads items as of one moment, within the memory for replies.
+async fn read(handler: &OperationHandler<'_>, gets: Vec<PlacedGet>) -> Result<Vec<Got>, Refusal> {
+    let memory = &handler.call.reply_memory;
+    let reserve = |bytes| memory.reserve(bytes, TRANSACTION_BYTES_MAX as usize);
+    handler.gateway.coordinator.get_within(Trail::gets(handler, gets), &reserve, handler.deadline).await
+}
 
 impl OperationHandler<'_> {
     /// Carries out a TransactWriteItems: its tables, and what it came to.
@@ -68,7 +75,7 @@ impl OperationHandler<'_> {
     async fn execute_on(&mut self, input: &ExecuteTransaction, tables: &TablesByName) -> Result<(), ApiError> {
         match input.transaction(tables)? {
             Transaction::Reads(reads) => {
-                let got = self.gateway.coordinator.get(Trail::gets(self, reads.gets()), self.deadline).await?;
+                let got = read(self, reads.gets()).await?;
                 input.render_read(tables, &reads, &got, &mut self.out)
             }
             Transaction::Writes(writes, request) => {
@@ -87,12 +94,12 @@ impl OperationHandler<'_> {
         input: &TransactGetItems,
     ) -> Result<(TablesByName, Vec<Got>), ApiError> {
         let mut tables = self.authorized_tables(input.actions()).await?;
-        let mut got = self.gateway.coordinator.get(Trail::gets(self, input.gets(&tables)?), self.deadline).await;
+        let mut got = read(self, input.gets(&tables)?).await;
         if got == Err(Refusal::NoSuchTable)
             && let Some(successors) = self.find_recreated_tables(&tables, input.actions()).await?
         {
             tables = successors;
-            got = self.gateway.coordinator.get(Trail::gets(self, input.gets(&tables)?), self.deadline).await;
+            got = read(self, input.gets(&tables)?).await;
         }
         Ok((tables, got?))
     }

@@ -44,12 +44,15 @@ impl Functions {
         Ok(Answer { status: reply.status, headers, body: reply.body.into() })
     }
 
-    /// The zip that a token lets its bearer fetch.
-    pub async fn fetch_code(&self, token: &str) -> Result<Option<Bytes>, LambdaError> {
+    /// Checks a token and returns the download of its zip, which starts when it is awaited. `None`: the token is not valid.
+    pub fn fetch_code(
+        &self,
+        token: &str,
+    ) -> Result<Option<impl Future<Output = Result<Option<Bytes>, LambdaError>>>, LambdaError> {
         let now_ms = self.environment.clock.wall_ms();
         let key = CodeKey::of(&self.tables.catalog(), now_ms).ok_or_else(LambdaError::internal)?;
         let Some(sha256) = key.open(token, now_ms) else { return Ok(None) };
-        Ok(self.code.read(sha256, self.deadline(self.settings.upload_time_max)).await?)
+        Ok(Some(async move { Ok(self.code.read(sha256, self.deadline(self.settings.upload_time_max)).await?) }))
     }
 
     async fn create_function(&self, request: &HttpRequest<'_>) -> Result<Reply, LambdaError> {

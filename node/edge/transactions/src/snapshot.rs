@@ -16,19 +16,32 @@ use stator_partition::{
 /// How often items that change meanwhile are read again before the transaction is cancelled.
 const TRIES_MAX: usize = 4;
 
+type Reserve<'a> = &'a (dyn Fn(usize) -> Result<(), Refusal> + Sync);
+
 impl Coordinator {
     /// Reads items as of one moment. Cancelled if a write on one of them is in progress.
     pub async fn get(&self, gets: Vec<PlacedGet>, deadline: Deadline) -> Result<Vec<Got>, Refusal> {
+        self.get_within(gets, &|_| Ok(()), deadline).await
+    }
+
+    /// As [`get`](Coordinator::get), within a memory limit. `reserve` is called with the bytes of each partition's items
+    /// as they arrive. If it fails, the items are dropped and its error is returned.
+    pub async fn get_within(
+        &self,
+        gets: Vec<PlacedGet>,
+        reserve: Reserve<'_>,
+        deadline: Deadline,
+    ) -> Result<Vec<Got>, Refusal> {
         let parts = parts(&*self.door, gets.into_iter().map(|get| (get.place, get.get)))?;
         let mut changed = Vec::new();
         for _ in 0..TRIES_MAX {
-            let first = self.read(&parts, false, deadline).await?;
+            let first = self.read(&parts, false, reserve, deadline).await?;
             // At the moment between the two rounds each item was as both rounds read it. Items of a single partition were read at one
             // moment already.
             let second = match parts.len() {
                 0 | 1 => None,
                 _ if stator_mutants::is(Mutant::ReadOnce) => None,
-                _ => Some(self.read(&parts, true, deadline).await?),
+                _ => Some(self.read(&parts, true, reserve, deadline).await?),
             };
             changed = match second {
                 Some(second) => first.iter().zip(&second).map(|(one, other)| one.version != other.version).collect(),
@@ -47,11 +60,14 @@ impl Coordinator {
         &self,
         parts: &[Part<Get>],
         versions_only: bool,
+        reserve: Reserve<'_>,
         deadline: Deadline,
     ) -> Result<Vec<TransactGot>, Refusal> {
-        let each = parts.iter().map(|part| {
+        let each = parts.iter().map(|part| async move {
             let get = TransactGet { gets: part.items.clone(), versions_only };
-            self.door.ask((part.place.table, part.place.token), get, Consistency::Strong, deadline)
+            let got = self.door.ask((part.place.table, part.place.token), get, Consistency::Strong, deadline).await?;
+            reserve(got.iter().flatten().filter_map(|one| one.got.item.as_ref()).map(|item| item.len()).sum())?;
+            Ok::<_, Refusal>(got)
         });
         let outcomes = join_all(each).await;
         if let Some(cancelled) = throttled(parts, &outcomes) {

@@ -35,6 +35,11 @@ impl Trail {
         std::mem::take(&mut self.0.lock())
     }
 
+    /// Forgets the items of an attempt that is repeated.
+    pub fn clear_items(&self) {
+        self.0.lock().items.clear();
+    }
+
     /// The error for a caller who is refused.
     pub fn denied(&self, text: String) -> ApiError {
         self.0.lock().denial.get_or_insert_with(|| text.clone());

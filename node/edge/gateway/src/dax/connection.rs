@@ -7,6 +7,7 @@ use crate::{
     body::{BODY_BYTES_MAX, RequestBody},
     gateway::Gateway,
     receive::ReceivedRequest,
+    reply_memory::{self, PendingReply},
     request_id::RequestId,
     service::{Call, CompletedRequest, UNKNOWN_OPERATION},
     strangers::ClientConnection,
@@ -106,13 +107,13 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
                 Received::Whole(((_, method), body)) => {
                     let arguments = framer.arguments(&body.bytes);
                     // Boxed, as idle connections should not have the size of a request.
-                    let reply = Box::pin(self.answer(method, &arguments, body)).await;
-                    self.send(&reply).await?;
+                    let (reply, pending) = Box::pin(self.answer(method, &arguments, body)).await;
+                    self.send(&reply, pending.as_ref()).await?;
                 }
                 Received::End => return Ok(()),
                 Received::Unreadable(error) => {
                     let reply = self.refuse_unread(error);
-                    return self.send(&reply).await;
+                    return self.send(&reply, None).await;
                 }
             }
         }
@@ -212,8 +213,13 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         }
     }
 
-    /// The reply to a request.
-    async fn answer(&self, method: Method, arguments: &[Bytes], body: RequestBody) -> Vec<u8> {
+    /// The reply to a request and, if it is large, its memory.
+    async fn answer(
+        &self,
+        method: Method,
+        arguments: &[Bytes],
+        body: RequestBody,
+    ) -> (Vec<u8>, Option<Arc<PendingReply>>) {
         let gateway = &*self.gateway;
         let received_at = gateway.environment.clock.elapsed();
         let caller = self.caller();
@@ -222,20 +228,30 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         if method == Method::Endpoints && caller.is_ok() {
             let reply = requests::endpoints(&gateway.accelerators, &gateway.tables.catalog());
             self.record((&gateway.ids.next(), received_at), caller.ok().flatten().as_ref(), &asked, reply.len());
-            return reply;
+            return (reply, None);
         }
         let outcome = caller.and_then(|caller| gateway.admit(body, caller));
         let received = ReceivedRequest { received_at, is_read_whole: true, outcome };
         let id = gateway.ids.next();
-        let call = Call::new(&id, &self.head, self.client.peer, &received);
+        let call = Call::new(gateway, &id, &self.head, self.client.peer, &received);
         let mut audited = Audited::begin(gateway, &call, SERVICE, Some(method.name().into()));
         let reply = match audited.wait_for_room().await {
-            Ok(()) => asked.answer(gateway, &call, arguments).await,
+            Ok(()) => loop {
+                if let Err(error) = reply_memory::wait_for_room(gateway, &call).await {
+                    break asked.refuse(gateway, &id, error);
+                }
+                let reply = asked.answer(gateway, &call, arguments).await;
+                if !call.reply_memory.is_short() {
+                    break reply;
+                }
+                asked.refusal = None;
+            },
             Err(error) => asked.refuse(gateway, &id, error),
         };
         audited.end(asked.refusal.map(|(name, _)| name.into()));
         self.record((&id, received_at), call.caller(), &asked, reply.len());
-        reply
+        let pending = call.reply_memory.finish(reply.len());
+        (reply, pending)
     }
 
     /// The reply to a request that will not be read to its end.
@@ -270,14 +286,20 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
     }
 
     /// Sends a reply. A client that takes nothing of it for too long is left.
-    async fn send(&mut self, reply: &[u8]) -> Result<(), String> {
+    async fn send(&mut self, reply: &[u8], pending: Option<&Arc<PendingReply>>) -> Result<(), String> {
         let (environment, wait_max) = (&self.gateway.environment, self.gateway.settings.body_wait_max);
+        if let Some(pending) = pending {
+            self.gateway.slow_readers.watch(pending, &self.client.abort, environment);
+        }
         let mut rest = reply;
         while !rest.is_empty() {
             let sent = environment.timeout(wait_max, self.stream.write(rest)).await;
             let sent = sent.ok_or("a reply was not taken")?.map_err(|error| error.to_string())?;
             if sent == 0 {
                 return Err("it ended within a reply".to_owned());
+            }
+            if let Some(pending) = pending {
+                pending.advance(sent);
             }
             rest = rest.get(sent..).unwrap_or_default();
         }

@@ -1,0 +1,175 @@
+//! Bounds the memory of replies, from the moment their items are read until their last byte is written.
+//!
+//! The size of a reply is not known before its items are read. So a read reserves memory as items arrive, and before the
+//! reply is built from them. If the pool has no room, the request drops its items, waits in a queue for the most that its
+//! operation can need, and runs once more. A small reply never touches the pool.
+//!
+//! A write or a function call cannot be repeated, so its reply may overdraw the pool. New requests wait while it is
+//! overdrawn. See `docs/design/memory.md`.
+
+mod item_sizes;
+mod pool;
+mod slow_readers;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use pool::{ReplyPool, ReplyReservation};
+pub(crate) use slow_readers::{PendingReply, SlowReaders};
+
+use crate::{admission::shed, gateway::Gateway, service::Call};
+use parking_lot::Mutex;
+use stator_api::ApiError;
+use stator_item::TableId;
+use stator_partition::{Refusal, Reply};
+use std::sync::Arc;
+
+/// Replies up to this size reserve nothing. A socket's buffer takes them at once.
+const SMALL_BYTES_MAX: usize = 16 << 10;
+/// The most that a page of a Query, Scan, search or stream reads: 1 MiB, and the item that crosses that limit.
+pub(crate) const PAGE_BYTES_MAX: usize = (1 << 20) + stator_item::size::ITEM_BYTES_MAX;
+/// Items and the reply that is built from them are in memory together.
+const COPIES: usize = 2;
+/// A batch that has read no more than this is treated like a page, so it does not queue behind large batches.
+const MEDIUM_BATCH_BYTES_MAX: usize = 512 << 10;
+
+/// The memory for the reply of one request.
+pub(crate) struct ReplyMemory<'p> {
+    pool: &'p Arc<ReplyPool>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Bytes of the items that this attempt has read.
+    read_bytes: usize,
+    reservation: Option<ReplyReservation>,
+    /// Set when this attempt found no room: the bytes to wait for before the next one.
+    shortage: Option<usize>,
+    /// The request has waited for its worst case, so it is not refused again.
+    has_waited: bool,
+}
+
+impl<'p> ReplyMemory<'p> {
+    pub fn new(pool: &'p Arc<ReplyPool>) -> ReplyMemory<'p> {
+        ReplyMemory { pool, state: Mutex::default() }
+    }
+
+    /// Reserves memory for `bytes` more of items, in an operation that reads at most `bytes_max`. Only for operations that
+    /// can be repeated.
+    ///
+    /// # Errors
+    /// `Overloaded` if the pool has no room. The caller drops the items and fails; the gateway then runs it again.
+    pub fn reserve(&self, bytes: usize, bytes_max: usize) -> Result<(), Refusal> {
+        let state = &mut *self.state.lock();
+        state.read_bytes += bytes;
+        self.cover(state, state.read_bytes, bytes_max)
+    }
+
+    /// Reserves memory before a batch reads `count` items of a table, if the table's last item was large. Then a node
+    /// under load does not fetch items only to drop them. Fails as [`reserve`](ReplyMemory::reserve) does.
+    pub fn reserve_for_batch(&self, table: TableId, count: usize, bytes_max: usize) -> Result<(), Refusal> {
+        let expected = (self.pool.item_sizes.last(table) * count).min(bytes_max);
+        self.cover(&mut self.state.lock(), expected, bytes_max)
+    }
+
+    /// As [`admit`](ReplyMemory::admit), for an item of a batch. Remembers its size for later batches.
+    pub fn admit_to_batch(
+        &self,
+        table: TableId,
+        outcome: Result<Reply, Refusal>,
+        bytes_max: usize,
+    ) -> Result<Reply, Refusal> {
+        if let Ok(reply) = &outcome {
+            self.pool.item_sizes.record(table, item_bytes(reply));
+        }
+        self.admit(outcome, bytes_max)
+    }
+
+    /// Grows the reservation so that it covers `items_bytes` of items and their reply.
+    fn cover(&self, state: &mut State, items_bytes: usize, bytes_max: usize) -> Result<(), Refusal> {
+        if state.shortage.is_some() {
+            return Err(Refusal::Overloaded);
+        }
+        if items_bytes <= SMALL_BYTES_MAX {
+            return Ok(());
+        }
+        let needed = items_bytes * COPIES;
+        let reservation = state.reservation.get_or_insert_with(|| self.pool.empty());
+        let is_large = bytes_max > PAGE_BYTES_MAX && items_bytes > MEDIUM_BATCH_BYTES_MAX;
+        if state.has_waited {
+            reservation.force_to(needed.max(reservation.bytes()));
+        } else if needed > reservation.bytes() && !reservation.try_grow_to(needed, is_large) {
+            state.shortage = Some(needed.max(bytes_max * COPIES));
+            return Err(Refusal::Overloaded);
+        }
+        Ok(())
+    }
+
+    /// Passes a partition's reply on if there is memory for its items. Fails as [`reserve`](ReplyMemory::reserve) does.
+    pub fn admit(&self, outcome: Result<Reply, Refusal>, bytes_max: usize) -> Result<Reply, Refusal> {
+        let reply = outcome?;
+        match item_bytes(&reply) {
+            0 => Ok(reply),
+            bytes => self.reserve(bytes, bytes_max).map(|()| reply),
+        }
+    }
+
+    /// Whether this attempt found no room, so that its outcome must be dropped.
+    pub fn is_short(&self) -> bool {
+        self.state.lock().shortage.is_some()
+    }
+
+    /// Bytes of the items that this attempt has read.
+    pub fn read_bytes(&self) -> usize {
+        self.state.lock().read_bytes
+    }
+
+    /// Changes the reservation to the length of the finished reply, even if that overdraws the pool. `None`: it is small.
+    pub fn finish(&self, length: usize) -> Option<Arc<PendingReply>> {
+        let reservation = self.state.lock().reservation.take();
+        (length > SMALL_BYTES_MAX).then(|| {
+            let mut reservation = reservation.unwrap_or_else(|| self.pool.empty());
+            reservation.force_to(length);
+            PendingReply::new(reservation)
+        })
+    }
+
+    /// Whether the next attempt has to [`wait`](ReplyMemory::wait).
+    fn must_wait(&self) -> bool {
+        self.is_short() || self.pool.is_overdrawn()
+    }
+
+    /// Waits for the memory that the last attempt lacked or, before the first attempt, for the end of an overdraft.
+    async fn wait(&self) {
+        let State { shortage, .. } = std::mem::take(&mut *self.state.lock());
+        let Some(bytes) = shortage else { return self.pool.wait_for_end_of_overdraft().await };
+        let reservation = Some(self.pool.reserve(bytes).await);
+        *self.state.lock() = State { reservation, has_waited: true, ..State::default() };
+    }
+}
+
+/// Bytes of the items in the reply to a read; 0 for all other replies.
+fn item_bytes(reply: &Reply) -> usize {
+    match reply {
+        Reply::Got(got) => got.item.as_ref().map_or(0, |item| item.len()),
+        Reply::Page(page) => page.items.iter().map(|items| items.len()).sum(),
+        Reply::SearchResult(found) => found.nearest.iter().map(|neighbour| neighbour.item.len()).sum(),
+        Reply::ShardRecords(read) => read.records.iter().map(|record| record.size_bytes as usize).sum(),
+        _ => 0,
+    }
+}
+
+/// Called before each attempt of a request. Returns at once unless memory for replies is short.
+///
+/// # Errors
+/// `Throttled` if there is no room within the time limit of a request.
+pub(crate) async fn wait_for_room(gateway: &Gateway, call: &Call<'_>) -> Result<(), ApiError> {
+    // A refused request may be unauthenticated, and must not be able to wait here.
+    if !call.reply_memory.must_wait() || call.received.outcome.is_err() {
+        return Ok(());
+    }
+    call.trail.clear_items();
+    // Boxed, because it is rare and would enlarge the future of every request.
+    let waiting = Box::pin(gateway.environment.timeout(gateway.settings.request_time_max, call.reply_memory.wait()));
+    waiting.await.ok_or_else(|| shed(&gateway.metrics))
+}

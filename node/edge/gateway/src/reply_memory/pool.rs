@@ -1,0 +1,152 @@
+//! The memory that all replies of a node share.
+
+use super::item_sizes::ItemSizes;
+use prometheus_client::metrics::gauge::Gauge;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::SeqCst},
+};
+use tokio::sync::{Mutex, Notify};
+
+pub(crate) struct ReplyPool {
+    bytes_max: usize,
+    /// Exceeds `bytes_max` while the pool is overdrawn.
+    reserved: AtomicUsize,
+    /// The number of requests that wait for memory.
+    waiting: AtomicUsize,
+    /// Held by the first of them. Tokio's mutex is fair, so they are served in order of arrival.
+    queue: Mutex<()>,
+    released: Notify,
+    reserved_gauge: Gauge,
+    pub(super) item_sizes: ItemSizes,
+}
+
+/// Part of the pool, released when dropped.
+pub(crate) struct ReplyReservation {
+    pool: Arc<ReplyPool>,
+    bytes: usize,
+}
+
+/// Counts a request as waiting until it is dropped.
+struct Waiting<'p>(&'p ReplyPool);
+
+impl ReplyPool {
+    pub fn new(bytes_max: usize, reserved_gauge: Gauge) -> Arc<ReplyPool> {
+        Arc::new(ReplyPool {
+            bytes_max,
+            reserved: AtomicUsize::new(0),
+            waiting: AtomicUsize::new(0),
+            queue: Mutex::default(),
+            released: Notify::new(),
+            reserved_gauge,
+            item_sizes: ItemSizes::default(),
+        })
+    }
+
+    pub fn empty(self: &Arc<Self>) -> ReplyReservation {
+        ReplyReservation { pool: self.clone(), bytes: 0 }
+    }
+
+    /// Waits in the queue for `bytes`, or for half of the pool if that is less. The caller sets the deadline.
+    pub async fn reserve(self: &Arc<Self>, bytes: usize) -> ReplyReservation {
+        let bytes = bytes.min(self.bytes_max / 2);
+        let _waiting = Waiting::begin(self);
+        let _first = self.queue.lock().await;
+        self.wait_until(|| self.try_add(bytes, self.large_bytes_max())).await;
+        ReplyReservation { pool: self.clone(), bytes }
+    }
+
+    pub async fn wait_for_end_of_overdraft(&self) {
+        let _waiting = Waiting::begin(self);
+        self.wait_until(|| !self.is_overdrawn()).await;
+    }
+
+    pub fn is_overdrawn(&self) -> bool {
+        self.reserved.load(SeqCst) > self.bytes_max
+    }
+
+    pub fn has_waiters(&self) -> bool {
+        self.waiting.load(SeqCst) > 0
+    }
+
+    /// Large replies leave a quarter of the pool to single items and pages.
+    fn large_bytes_max(&self) -> usize {
+        self.bytes_max / 4 * 3
+    }
+
+    async fn wait_until(&self, is_done: impl Fn() -> bool) {
+        loop {
+            // Created before the check, so that no release between the two is missed.
+            let released = self.released.notified();
+            if is_done() {
+                return;
+            }
+            released.await;
+        }
+    }
+
+    fn try_add(&self, bytes: usize, limit: usize) -> bool {
+        let add = |reserved: usize| reserved.checked_add(bytes).filter(|sum| *sum <= limit);
+        let fits = self.reserved.fetch_update(SeqCst, SeqCst, add).is_ok();
+        if fits {
+            self.reserved_gauge.inc_by(bytes as i64);
+        }
+        fits
+    }
+
+    fn release(&self, bytes: usize) {
+        self.reserved.fetch_sub(bytes, SeqCst);
+        self.reserved_gauge.dec_by(bytes as i64);
+        if self.has_waiters() {
+            self.released.notify_waiters();
+        }
+    }
+}
+
+impl ReplyReservation {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Grows to at least `bytes` if there is room now. A large reservation does not overtake waiting requests.
+    pub fn try_grow_to(&mut self, bytes: usize, is_large: bool) -> bool {
+        let (pool, more) = (&self.pool, bytes.saturating_sub(self.bytes));
+        let fits = match is_large {
+            true => !pool.has_waiters() && pool.try_add(more, pool.large_bytes_max()),
+            false => pool.try_add(more, pool.bytes_max),
+        };
+        if fits {
+            self.bytes += more;
+        }
+        fits
+    }
+
+    /// Grows or shrinks to `bytes`, even if that overdraws the pool.
+    pub fn force_to(&mut self, bytes: usize) {
+        if bytes < self.bytes {
+            self.pool.release(self.bytes - bytes);
+        } else {
+            self.pool.try_add(bytes - self.bytes, usize::MAX);
+        }
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for ReplyReservation {
+    fn drop(&mut self) {
+        self.pool.release(self.bytes);
+    }
+}
+
+impl<'p> Waiting<'p> {
+    fn begin(pool: &'p ReplyPool) -> Waiting<'p> {
+        pool.waiting.fetch_add(1, SeqCst);
+        Waiting(pool)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.fetch_sub(1, SeqCst);
+    }
+}

@@ -1,0 +1,111 @@
+use super::{slow_readers::CONTENDED_CHECKS_MAX, *};
+use futures::{FutureExt, future::AbortHandle};
+use prometheus_client::metrics::gauge::Gauge;
+use stator_environment::Environment;
+use std::{pin::pin, time::Duration};
+
+const MIB: usize = 1 << 20;
+
+/// A pool of 64 MiB, and the gauge of its reserved bytes.
+fn pool() -> (Arc<ReplyPool>, Gauge) {
+    let reserved = Gauge::default();
+    (ReplyPool::new(64 * MIB, reserved.clone()), reserved)
+}
+
+fn pending(pool: &Arc<ReplyPool>, length: usize) -> Arc<PendingReply> {
+    ReplyMemory::new(pool).finish(length).expect("the reply is not small")
+}
+
+#[test]
+fn a_small_reply_reserves_nothing_even_when_the_pool_is_full() {
+    let (pool, reserved) = pool();
+    let _full = pending(&pool, 64 * MIB);
+    let memory = ReplyMemory::new(&pool);
+    assert!(!memory.must_wait());
+    assert_eq!(memory.reserve(SMALL_BYTES_MAX, 16 * MIB), Ok(()));
+    assert!(memory.finish(SMALL_BYTES_MAX).is_none());
+    assert_eq!(reserved.get(), 64 << 20);
+}
+
+#[test]
+fn a_reservation_covers_items_and_reply_then_only_the_reply_until_it_is_dropped() {
+    let (pool, reserved) = pool();
+    let memory = ReplyMemory::new(&pool);
+    memory.reserve(12 * MIB, 16 * MIB).unwrap();
+    assert_eq!(reserved.get(), 24 << 20);
+    let reply = memory.finish(13 * MIB);
+    drop(memory);
+    assert_eq!(reserved.get(), 13 << 20);
+    drop(reply);
+    assert_eq!(reserved.get(), 0);
+}
+
+#[test]
+fn a_large_read_without_room_waits_in_order_while_pages_pass() {
+    let (pool, _) = pool();
+    let sending = pending(&pool, 30 * MIB);
+    let [first, second, page] = [(); 3].map(|()| ReplyMemory::new(&pool));
+    assert_eq!(first.reserve(12 * MIB, 16 * MIB), Err(Refusal::Overloaded));
+    let mut waiting = pin!(first.wait());
+    assert!(waiting.as_mut().now_or_never().is_none());
+    assert_eq!(second.reserve(MIB, 16 * MIB), Err(Refusal::Overloaded), "it fits, but must not overtake");
+    assert_eq!(page.reserve(MIB, PAGE_BYTES_MAX), Ok(()));
+    drop(sending);
+    assert!(waiting.now_or_never().is_some());
+    assert_eq!(first.reserve(40 * MIB, 16 * MIB), Ok(()), "the second attempt is never refused");
+}
+
+#[test]
+fn a_batch_reserves_before_it_reads_while_the_items_of_its_table_are_large() {
+    let (pool, reserved) = pool();
+    let read = |bytes| {
+        let got = stator_partition::items::Got { item: Some(vec![0; bytes].into()), read_bytes: 0 };
+        ReplyMemory::new(&pool).admit_to_batch(TableId(1), Ok(Reply::Got(got)), MIB).unwrap();
+    };
+    let reserved_ahead = |table| {
+        let memory = ReplyMemory::new(&pool);
+        memory.reserve_for_batch(TableId(table), 8, 16 * MIB).unwrap();
+        reserved.get()
+    };
+    read(MIB / 4);
+    assert_eq!([reserved_ahead(1), reserved_ahead(2)], [4 << 20, 0]);
+    read(100);
+    assert_eq!(reserved_ahead(1), 0);
+}
+
+#[test]
+fn requests_wait_while_replies_that_cannot_be_repeated_overdraw_the_pool() {
+    let (pool, _) = pool();
+    let (_first, second) = (pending(&pool, 60 * MIB), pending(&pool, 6 * MIB));
+    let memory = ReplyMemory::new(&pool);
+    assert!(memory.must_wait());
+    let mut waiting = pin!(memory.wait());
+    assert!(waiting.as_mut().now_or_never().is_none());
+    drop(second);
+    assert!(waiting.now_or_never().is_some());
+}
+
+/// Never yields, so only the test runs the checks.
+#[tokio::test]
+async fn a_stalled_reader_is_disconnected_and_sooner_when_others_wait() {
+    for (is_contended, checks_max) in [(false, 40), (true, CONTENDED_CHECKS_MAX)] {
+        let (pool, _) = pool();
+        let readers = SlowReaders::new(pool.clone(), Duration::from_secs(20), Default::default());
+        let [(stalled, stalled_connection), (moving, moving_connection)] = [(); 2].map(|()| {
+            let (reply, connection) = (pending(&pool, 20 * MIB), AbortHandle::new_pair().0);
+            readers.watch(&reply, &connection, &Environment::system());
+            (reply, connection)
+        });
+        let mut waiting = pin!(pool.reserve(20 * MIB));
+        assert!(!is_contended || waiting.as_mut().now_or_never().is_none());
+        for _ in 0..=checks_max {
+            assert!(!stalled_connection.is_aborted());
+            stalled.advance(1);
+            moving.advance(PendingReply::PROGRESS_BYTES);
+            assert!(readers.check());
+        }
+        assert!(stalled_connection.is_aborted() && !moving_connection.is_aborted());
+        drop(moving);
+        assert!(!readers.check());
+    }
+}

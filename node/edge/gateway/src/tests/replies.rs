@@ -1,0 +1,81 @@
+//! Large replies when their memory is short.
+
+use super::{
+    client::Client,
+    world::{Edge, open, soon},
+};
+use crate::Settings;
+use serde_json::{Value as Json, json};
+use std::time::Duration;
+
+const POOL_BYTES: usize = 4 << 20;
+const TEXT_BYTES: usize = 100_000;
+
+fn key(song: &str) -> Json {
+    json!({"artist": {"S": "a"}, "song": {"S": song}})
+}
+
+/// An edge with one large and one small item.
+async fn edge(request_time_max: Duration) -> (Edge, Client) {
+    let edge = Edge::start(Settings { replies_bytes_max: POOL_BYTES, request_time_max, ..open() }).await;
+    let mut client = Client::connect(&edge).await;
+    client.create_table().await;
+    for (song, bytes) in [("large", TEXT_BYTES), ("small", 10)] {
+        let mut item = key(song);
+        item["text"] = json!({"S": "x".repeat(bytes)});
+        client.ok("PutItem", json!({"TableName": "music", "Item": item})).await;
+    }
+    (edge, client)
+}
+
+/// Each operation that returns items, asking for the large one.
+fn large_reads() -> Vec<(&'static str, Json)> {
+    let get = json!({"TableName": "music", "Key": key("large")});
+    let select = json!({"Statement": "SELECT * FROM music WHERE artist = 'a' AND song = 'large'"});
+    let values = json!({":a": {"S": "a"}});
+    vec![
+        ("GetItem", get.clone()),
+        ("BatchGetItem", json!({"RequestItems": {"music": {"Keys": [key("small"), key("large")]}}})),
+        ("TransactGetItems", json!({"TransactItems": [{"Get": get}]})),
+        (
+            "Query",
+            json!({"TableName": "music", "KeyConditionExpression": "artist = :a", "ExpressionAttributeValues": values}),
+        ),
+        ("Scan", json!({"TableName": "music"})),
+        ("ExecuteStatement", select.clone()),
+        ("BatchExecuteStatement", json!({"Statements": [select]})),
+        ("ExecuteTransaction", json!({"TransactStatements": [select]})),
+    ]
+}
+
+#[tokio::test]
+async fn large_reads_are_throttled_while_the_pool_stays_full_and_small_ones_are_served() {
+    let (edge, mut client) = edge(Duration::from_millis(100)).await;
+    let mut full = edge.gateway.replies.empty();
+    full.force_to(POOL_BYTES);
+    for (operation, body) in large_reads() {
+        assert_eq!(client.call(operation, body).await.error(), (400, "ThrottlingException".into()), "{operation}");
+    }
+    client.ok("GetItem", json!({"TableName": "music", "Key": key("small")})).await;
+}
+
+#[tokio::test]
+async fn a_large_read_that_waited_for_memory_gets_its_whole_reply() {
+    let (edge, mut client) = edge(Duration::from_secs(60)).await;
+    let pool = &edge.gateway.replies;
+    for (operation, body) in large_reads() {
+        let expected = client.ok(operation, body.clone()).await;
+        assert!(expected.to_string().len() > TEXT_BYTES, "{operation}");
+        let mut full = pool.empty();
+        full.force_to(POOL_BYTES);
+        let release = async move {
+            while !pool.has_waiters() {
+                tokio::task::yield_now().await;
+            }
+            drop(full);
+        };
+        let (reply, ()) = tokio::join!(client.ok(operation, body), soon(release));
+        assert_eq!(reply, expected, "{operation}");
+    }
+    assert_eq!(edge.gateway.metrics.reply_bytes.get(), 0);
+}
