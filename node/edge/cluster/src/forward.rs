@@ -7,12 +7,12 @@ use stator_environment::{BoxFuture, Environment, Handler, Network, Service};
 use stator_format::{FormatError, first_version};
 use stator_item::{NodeId, PartitionId, Timestamp};
 use stator_partition::{Attempt, CommandId, Refusal, Reply, codec};
-use stator_replica::{Consistency, Request};
+use stator_replica::{Consistency, Replica, Request};
 use std::{sync::Arc, time::Duration};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Bytes of the commands of all other nodes that this one works on at once.
-const BYTES_MAX: usize = 128 << 20;
+/// Replies up to this size reserve no memory. The limit on the calls of a link bounds them.
+const SMALL_REPLY_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct Header {
@@ -84,27 +84,81 @@ pub(crate) struct ForwardHandler {
     host: Arc<Host>,
     /// A permit for each byte.
     room: Arc<Semaphore>,
+    replies: ReplyMemory,
 }
 
 impl ForwardHandler {
     pub fn new(host: Arc<Host>) -> ForwardHandler {
-        ForwardHandler { host, room: Arc::new(Semaphore::new(BYTES_MAX)) }
+        let bytes_max = host.settings.forwarded_bytes_max;
+        ForwardHandler { host, room: Arc::new(Semaphore::new(bytes_max)), replies: ReplyMemory::new(bytes_max) }
     }
 }
 
 impl Handler for ForwardHandler {
     fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let host = self.host.clone();
+        let (host, replies) = (self.host.clone(), self.replies.clone());
         let room = self.room.clone().try_acquire_many_owned(u32::try_from(body.len()).unwrap_or(u32::MAX));
         Box::pin(async move {
             let forwarded = decode(&body, &host.parts.environment).map_err(|error| error.to_string())?;
+            let request = forwarded.request;
             let outcome = match host.replica(forwarded.partition) {
-                Some(_) if room.is_err() && !forwarded.request.command.ends_transaction() => Err(Refusal::Overloaded),
-                Some(replica) => host.submit(&replica, forwarded.request).await,
+                Some(_) if room.is_err() && !request.command.ends_transaction() => Err(Refusal::Overloaded),
+                Some(replica) if request.command.is_write() => host.submit(&replica, request).await,
+                Some(replica) => return Ok(replies.read(&host, &replica, request).await),
                 None => Err(Refusal::NotLeader { leader: None }),
             };
             Ok(codec::encode_outcome(&outcome).into())
         })
+    }
+}
+
+/// Bounds the replies to forwarded reads that wait for the network.
+#[derive(Clone)]
+struct ReplyMemory {
+    /// A permit for each byte.
+    free: Arc<Semaphore>,
+    bytes_max: usize,
+}
+
+impl ReplyMemory {
+    fn new(bytes_max: usize) -> ReplyMemory {
+        ReplyMemory { free: Arc::new(Semaphore::new(bytes_max)), bytes_max }
+    }
+
+    /// Executes a read and returns its encoded outcome, which holds its memory until the transport drops it.
+    async fn read(&self, host: &Host, replica: &Replica, request: Request) -> Bytes {
+        let mut reply = codec::encode_outcome(&host.submit(replica, request.clone()).await);
+        if reply.len() <= SMALL_REPLY_BYTES_MAX {
+            return reply.into();
+        }
+        let bytes = u32::try_from(reply.len().min(self.bytes_max)).unwrap_or(u32::MAX);
+        let permit = match self.free.clone().try_acquire_many_owned(bytes) {
+            Ok(permit) => permit,
+            Err(_) => {
+                // Wait without the reply and then read again, because a waiting reply would take memory, too.
+                drop(reply);
+                let environment = &host.parts.environment;
+                let left = request.deadline.saturating_sub(environment.clock.elapsed());
+                let Some(Ok(permit)) = environment.timeout(left, self.free.clone().acquire_many_owned(bytes)).await
+                else {
+                    return codec::encode_outcome(&Err(Refusal::Overloaded)).into();
+                };
+                reply = codec::encode_outcome(&Box::pin(host.submit(replica, request)).await);
+                permit
+            }
+        };
+        Bytes::from_owner(ReservedReply { reply, _permit: permit })
+    }
+}
+
+struct ReservedReply {
+    reply: Vec<u8>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for ReservedReply {
+    fn as_ref(&self) -> &[u8] {
+        &self.reply
     }
 }
 

@@ -22,6 +22,8 @@ pub struct Settings {
     pub time_to_live_at_any_time: bool,
     /// How long one change of members may take before it is given up.
     pub move_max: Duration,
+    /// Memory for commands that other nodes forward to this one, and as much again for the replies to their reads.
+    pub forwarded_bytes_max: usize,
 }
 
 impl Default for Settings {
@@ -36,6 +38,7 @@ impl Default for Settings {
             retry_most: Duration::from_millis(100),
             time_to_live_at_any_time: false,
             move_max: Duration::from_secs(60),
+            forwarded_bytes_max: 128 << 20,
         }
     }
 }

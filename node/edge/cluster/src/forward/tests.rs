@@ -1,6 +1,6 @@
 use super::*;
 use crate::testing::*;
-use stator_partition::{Command, transactions::Finish};
+use stator_partition::{Command, items::Put, transactions::Finish};
 
 #[test]
 fn a_node_without_room_takes_only_the_ends_of_transactions_and_has_room_again_afterwards() {
@@ -15,7 +15,8 @@ fn a_node_without_room_takes_only_the_ends_of_transactions_and_has_room_again_af
         };
         let partition = bench.partitions(table)[0];
         let read = message(partition, get("a"));
-        let handler = ForwardHandler { host: node.host.clone(), room: Arc::new(Semaphore::new(read.len())) };
+        let handler =
+            ForwardHandler { room: Arc::new(Semaphore::new(read.len())), ..ForwardHandler::new(node.host.clone()) };
         let ask = async |body| codec::decode_outcome(&handler.handle(NodeId(2), body).await.unwrap()).unwrap();
 
         let under_way = handler.handle(NodeId(2), read.clone());
@@ -25,5 +26,31 @@ fn a_node_without_room_takes_only_the_ends_of_transactions_and_has_room_again_af
         under_way.await.unwrap();
         ask(read).await.unwrap();
         assert_eq!(ask(message(PartitionId(99), get("a"))).await, Err(Refusal::NotLeader { leader: None }));
+    });
+}
+
+#[test]
+fn a_large_forwarded_read_waits_until_earlier_replies_are_sent() {
+    play(async |bench| {
+        bench.add(&[1]).await;
+        let (table, node) = (bench.table(spec("t"), 1).await, bench.node(1));
+        let text = |text: &str| stator_item::Value::String(text.to_owned());
+        let item = stator_item::Item::from([("pk".into(), text("a")), ("text".into(), text(&"x".repeat(10_000)))]);
+        let item = stator_item::row::item_encoding(&item).into();
+        submit(&node, table, Put { key: key("a"), item, options: Default::default() }.into()).await.unwrap();
+        let replica = node.host.replica(bench.partitions(table)[0]).unwrap();
+        let replies = ReplyMemory::new(15_000);
+        let read = |pk| {
+            let (id, birth, command) = (CommandId(1), node.door().birth(), Arc::new(get(pk)));
+            let (attempt, consistency, deadline) = (Attempt::First, Consistency::Strong, node.deadline(SECOND).0);
+            replies.read(&node.host, &replica, Request { id, birth, attempt, epoch: 1, deadline, consistency, command })
+        };
+        let outcome = |reply: Bytes| codec::decode_outcome(&reply).unwrap();
+
+        let unsent = read("a").await;
+        assert_eq!(outcome(read("a").await), Err(Refusal::Overloaded));
+        outcome(read("missing").await).unwrap();
+        let (waited, first) = futures::future::join(read("a"), async move { outcome(unsent) }).await;
+        assert_eq!(outcome(waited), first);
     });
 }
