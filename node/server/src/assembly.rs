@@ -11,11 +11,15 @@ use crate::{
     functions::{self, NodeFunctions},
     incarnations::RollbackGuard,
     membership::Standing,
+    memory::{MemoryBudget, as_usize},
     objects::ObjectStores,
     open_files::OpenFiles,
     reload, renewal,
     settings::{
-        Place, Target, TtlChanges, accelerator::AcceleratorSettings, audit::AuditSettings, functions::FunctionSettings,
+        Place, Target, TtlChanges,
+        accelerator::{AcceleratorSettings, start_cache},
+        audit::AuditSettings,
+        functions::FunctionSettings,
         size::Size,
     },
     show,
@@ -74,6 +78,7 @@ pub struct NodeSettings {
     pub partitions: Option<u64>,
     pub tables_max: Option<u64>,
     pub throttling: stator_replica::Throttling,
+    pub stream_quota: Size,
     pub ttl_changes: TtlChanges,
     pub anti_entropy: stator_controllers::AntiEntropySettings,
     pub authentication: Authentication,
@@ -89,6 +94,11 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
+    fn memory_budget(&self) -> MemoryBudget {
+        let accelerator = self.accelerator.accelerator_memory.map(|size| size.0);
+        MemoryBudget::divide(self.memory.0, accelerator, self.stores_nothing)
+    }
+
     fn all_settings(&self) -> AllSettings {
         let mut settings = AllSettings::default();
         settings.cluster.partitions_of_new_table = self.partitions;
@@ -96,7 +106,9 @@ impl NodeSettings {
         settings.cluster.time_to_live_at_any_time = self.ttl_changes == TtlChanges::Unlimited;
         settings.controllers.anti_entropy = self.anti_entropy;
         settings.consumers.policies_are_enforced = self.authentication == Authentication::Verify;
-        settings.replica.request_tokens_bytes_max = usize::try_from(self.memory.0 / 4).unwrap_or(usize::MAX);
+        settings.replica.request_tokens_bytes_max = as_usize(self.memory_budget().request_tokens);
+        settings.cluster.forwarded_bytes_max = as_usize(self.memory_budget().forwarded);
+        settings.replica.stream_quota_bytes = self.stream_quota.0;
         settings.replica.throttling = self.throttling;
         settings
     }
@@ -107,7 +119,11 @@ impl NodeSettings {
     }
 
     fn gateway(&self) -> stator_gateway::Settings {
+        let memory = self.memory_budget();
         stator_gateway::Settings {
+            strangers_bytes_max: as_usize(memory.unauthenticated),
+            bodies_bytes_max: as_usize(memory.requests),
+            replies_bytes_max: as_usize(memory.replies),
             authentication: self.authentication,
             clients_use_tls: self.tls.is_some(),
             metrics_for_operators_only: self.metrics_listen.is_some(),
@@ -178,12 +194,14 @@ impl OpenedParts {
         let mut registry = Registry::default();
         let failure = Arc::new(watch::Sender::new(None));
         let metrics = LogMetrics::new(&mut registry);
-        let log = FileLog::open(&directory.log_path(), &node_settings.storage, metrics)?;
+        let memory_bytes = node_settings.memory_budget().storage;
+        let storage = stator_storage::Settings { memory_bytes, ..node_settings.storage.clone() };
+        let log = FileLog::open(&directory.log_path(), &storage, metrics)?;
         let told = failure.clone();
         log.on_failure(Box::new(move |error| {
             told.send_replace(Some(format!("the Raft log cannot be written any more: {error}")));
         }));
-        let rows = RocksRows::open(&directory.rows_path(), &node_settings.storage)?;
+        let rows = RocksRows::open(&directory.rows_path(), &storage)?;
         rows.register(&mut registry);
         Ok(OpenedParts { environment, registry, directory, failure, log: Arc::new(log), rows: Arc::new(rows) })
     }
@@ -273,7 +291,7 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
         functions::open((&node_settings.functions, is_tls), &node_settings.data, plain_address, &node, opened_parts)?;
     let archive = node_settings.stores.open(&node, &mut opened.registry);
     stator_jobs::start(&node, &settings, functions.for_jobs(), &archive, &mut opened.registry);
-    let memory = node_settings.accelerator.start(&node, network.clone(), &mut opened.registry);
+    let memory = start_cache(&node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
     let administration = Arc::new(Administration {
         node: node.clone(),
         links: links.clone(),
@@ -286,7 +304,7 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
         environment: opened.environment.clone(),
         data: node_settings.data.clone(),
         rows: opened.rows.clone(),
-        memory_bytes: node_settings.memory.0,
+        memory_bytes: node_settings.memory_budget().total(),
         is_tls,
         started: opened.environment.clock.elapsed(),
         stopping: CancellationToken::new(),

@@ -15,6 +15,7 @@ mod identity;
 mod incarnations;
 mod logging;
 mod membership;
+mod memory;
 mod neighbours;
 mod objects;
 mod open_files;

@@ -195,8 +195,8 @@ pub struct DevSettings {
     pub browsers: Browsers,
     #[command(flatten)]
     pub accelerator: AcceleratorSettings,
-    /// Memory for caches and write buffers; grows only with use
-    #[arg(long, env = "STATOR_MEMORY", default_value = "256MiB", value_name = "SIZE")]
+    /// Memory that the node may use, without its functions; grows only with use
+    #[arg(long, env = "STATOR_MEMORY", default_value = "512MiB", value_name = "SIZE")]
     pub memory: Size,
     #[command(flatten)]
     pub capacity: Capacity,
@@ -222,7 +222,7 @@ pub struct StartSettings {
     /// Where the data is kept; made if it is missing
     #[arg(long, env = "STATOR_DATA", value_name = "DIR", help_heading = "Data")]
     pub data: PathBuf,
-    /// Memory that the node may use [default: half of the machine's]
+    /// Memory that the node may use, without its functions; a limit below 512MiB can be exceeded [default: half of the machine's]
     #[arg(long, env = "STATOR_MEMORY", value_name = "SIZE", help_heading = "Data")]
     pub memory: Option<Size>,
     /// With less free disk space, writes but deletes are refused [default: 1GiB, or a quarter of a smaller disk]
@@ -346,6 +346,10 @@ pub struct Capacity {
     /// Whether requests beyond a table's capacity are throttled as DynamoDB does, or only counted; give all nodes the same
     #[arg(long, env = "STATOR_THROTTLING", default_value = "count", help_heading = "Capacity")]
     pub throttling: Throttling,
+    /// Stream records that one partition may keep before its writes are throttled; give all nodes the same
+    #[arg(long, env = "STATOR_STREAM_QUOTA", default_value = "16GiB", value_name = "SIZE", help_heading = "Capacity")]
+    #[arg(value_parser = size::stream_quota)]
+    pub stream_quota: Size,
 }
 
 /// How items expire.

@@ -14,8 +14,8 @@ pub enum Durability {
 /// Settings of a node's storage.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// Memory that the whole node may use, in bytes. Half of it becomes the block cache, in which the write buffers count
-    /// (an eighth of the memory, at most 512 MB), and a sixty-fourth (at most 64 MB) keeps the latest log entries.
+    /// The storage's share of the node's memory, in bytes. A thirty-second (at most 64 MiB) keeps the latest log entries.
+    /// The rest is the block cache, which includes the write buffers (a quarter of the share, at most 512 MiB).
     pub memory_bytes: u64,
     pub durability: Durability,
     /// Size of a log segment's file, which is reserved on disk when the segment is begun. Default 64 MB.
@@ -33,7 +33,7 @@ const MIB: u64 = 1 << 20;
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
-            memory_bytes: 1024 * MIB,
+            memory_bytes: 512 * MIB,
             durability: Durability::Strict,
             segment_bytes: 64 * MIB,
             background_threads: 2,
@@ -46,17 +46,17 @@ impl Default for Settings {
 impl Settings {
     /// Blocks of table files, their indexes and filters, and the write buffers, together.
     pub fn cache_bytes(&self) -> usize {
-        bytes((self.memory_bytes / 2).max(8 * MIB))
+        bytes(self.memory_bytes).saturating_sub(self.recent_entries_bytes()).max(bytes(8 * MIB))
     }
 
     /// Rows that wait for a flush.
     pub fn write_buffer_bytes(&self) -> usize {
-        bytes((self.memory_bytes / 8).clamp(2 * MIB, 512 * MIB))
+        bytes((self.memory_bytes / 4).clamp(2 * MIB, 512 * MIB))
     }
 
     /// Log entries that are kept in memory after they were written: followers and apply read them right away.
     pub fn recent_entries_bytes(&self) -> usize {
-        bytes((self.memory_bytes / 64).clamp(MIB, 64 * MIB))
+        bytes((self.memory_bytes / 32).clamp(MIB, 64 * MIB))
     }
 }
 

@@ -49,14 +49,11 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
         place: settings.place,
         audit: settings.audit,
         memory: settings.memory,
-        storage: stator_storage::Settings {
-            memory_bytes: settings.memory.0,
-            segment_bytes: SEGMENT_BYTES,
-            ..Default::default()
-        },
+        storage: stator_storage::Settings { segment_bytes: SEGMENT_BYTES, ..Default::default() },
         partitions: None,
         tables_max: None,
         throttling: settings.capacity.throttling.into(),
+        stream_quota: settings.capacity.stream_quota,
         ttl_changes: settings.expiry.ttl_changes,
         anti_entropy: Default::default(),
         authentication: Authentication::Anyone,

@@ -68,7 +68,6 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
         audit: settings.audit,
         memory,
         storage: stator_storage::Settings {
-            memory_bytes: memory.0,
             reserve_bytes: settings.disk_reserve.map(|size| size.0),
             durability: settings.durability.into(),
             ..Default::default()
@@ -76,6 +75,7 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
         partitions: settings.partitions,
         tables_max: settings.tables_max,
         throttling: settings.capacity.throttling.into(),
+        stream_quota: settings.capacity.stream_quota,
         ttl_changes: settings.expiry.ttl_changes,
         anti_entropy: settings.anti_entropy.into(),
         authentication: Authentication::Verify,

@@ -16,22 +16,18 @@ pub struct AcceleratorSettings {
     /// The same as those clients see it [default: as --accelerator; if that is 0.0.0.0, the address of --advertise]
     #[arg(long, env = "STATOR_ACCELERATOR_ADVERTISE", value_name = "IP:PORT", help_heading = "Clients")]
     pub accelerator_advertise: Option<SocketAddr>,
-    /// Memory for items and pages that are answered without asking a partition; grows only with use
-    #[arg(
-        long,
-        env = "STATOR_ACCELERATOR_MEMORY",
-        default_value = "256MiB",
-        value_name = "SIZE",
-        help_heading = "Clients"
-    )]
-    pub accelerator_memory: Size,
+    /// The part of --memory for cached items and pages [default: a sixteenth; for `stator accelerator`, all that is left]
+    #[arg(long, env = "STATOR_ACCELERATOR_MEMORY", value_name = "SIZE", help_heading = "Clients")]
+    pub accelerator_memory: Option<Size>,
 }
 
-impl AcceleratorSettings {
-    /// Has the node keep items in memory, and tell others of writes.
-    pub fn start(&self, node: &Arc<Node>, network: Arc<dyn Network>, registry: &mut Registry) -> Arc<Accelerator> {
-        tell_caches(node, &*network);
-        let settings = Settings { memory_bytes: self.accelerator_memory.0 };
-        Accelerator::start(node, &network, settings, registry)
-    }
+/// Has the node cache items in `memory_bytes` of memory, and tell other nodes of writes.
+pub fn start_cache(
+    node: &Arc<Node>,
+    network: Arc<dyn Network>,
+    memory_bytes: u64,
+    registry: &mut Registry,
+) -> Arc<Accelerator> {
+    tell_caches(node, &*network);
+    Accelerator::start(node, &network, Settings { memory_bytes }, registry)
 }

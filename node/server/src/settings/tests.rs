@@ -132,6 +132,7 @@ fn wrong_values_are_refused() {
     for line in [
         "stator start",
         "stator start --data d --memory lots",
+        "stator start --data d --stream-quota 0",
         "stator start --data d --listen nonsense",
         "stator start --data d --listen 8010",
         "stator start --data d --listen :8010",

@@ -13,7 +13,7 @@ use std::{
 use tempfile::TempDir;
 
 fn open(directory: &Path) -> RocksRows {
-    let settings = Settings { memory_bytes: 16 << 20, ..Settings::default() };
+    let settings = Settings { memory_bytes: 8 << 20, ..Settings::default() };
     RocksRows::open(directory, &settings).expect("the rows open")
 }
 
