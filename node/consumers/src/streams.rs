@@ -5,31 +5,35 @@ pub mod tail;
 
 use crate::settings::Settings;
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry};
-use stator_cluster::Node;
+use stator_cluster::{
+    Node,
+    health::{STREAM_QUOTA_WARN_PERCENT, stream_quota_bytes},
+};
 use stator_environment::{Age, Register};
 use stator_partition::{
     PartitionState,
-    streams::{KeepStreams, STREAM_BYTES_MAX},
+    streams::{KeepStreams, stream_bytes},
 };
 use std::{sync::Arc, time::Duration};
-
-/// The node logs a warning when a partition's change log has reached this percentage of its quota.
-const WARN_PERCENT: u64 = 80;
 
 /// Rolls and drops the shards of streams.
 pub(crate) struct Shards {
     node: Arc<Node>,
     settings: Settings,
+    bytes: Gauge,
     fullest_bytes: Gauge,
 }
 
 impl Shards {
     pub fn new(node: &Arc<Node>, settings: &Settings, registry: &mut Registry) -> Shards {
-        let fullest_bytes = registry.sub_registry_with_prefix("stator_streams").metric(
-            "fullest_bytes",
-            "Records of the partition led here that keeps most for streams; at 16 GiB its writes are throttled",
-        );
-        Shards { node: node.clone(), settings: settings.clone(), fullest_bytes }
+        let registry = registry.sub_registry_with_prefix("stator_streams");
+        let bytes = registry.metric("bytes", "Stream records in all replicas on this node, before compression");
+        let fullest_bytes =
+            registry.metric("fullest_bytes", "Stream records of the partition led here that keeps the most");
+        let quota: Gauge =
+            registry.metric("quota_bytes", "Stream records that a partition may keep before its writes are throttled");
+        set(&quota, stream_quota_bytes(node));
+        Shards { node: node.clone(), settings: settings.clone(), bytes, fullest_bytes }
     }
 
     /// Runs for as long as the node does.
@@ -46,22 +50,32 @@ impl Shards {
         let roll_before_ms = before(self.settings.shard_open_for);
         let drop_before_ms = before(self.settings.shard_listed_for);
         let look = |state: &PartitionState| {
-            let bytes = if state.has_streams() { state.change_log_bytes() } else { 0 };
-            (bytes, state.are_streams_due(roll_before_ms, drop_before_ms))
+            (stream_bytes(state), state.is_closed(), state.are_streams_due(roll_before_ms, drop_before_ms))
         };
-        let mut fullest_bytes = 0;
-        for replica in self.node.replicas().into_iter().filter(|replica| replica.leadership().leads) {
+        let (mut all_bytes, mut fullest_bytes, quota_bytes) = (0, 0, stream_quota_bytes(&self.node));
+        for replica in self.node.replicas() {
             let partition = replica.description().id;
-            let Some((bytes, is_due)) = replica.applied(look) else { continue };
+            let Some((bytes, is_deleted, is_due)) = replica.applied(look) else { continue };
+            all_bytes += bytes;
+            if !replica.leadership().leads {
+                continue;
+            }
+            // A deleted table takes no writes, so the quota does not concern it.
+            let bytes = if is_deleted { 0 } else { bytes };
             fullest_bytes = fullest_bytes.max(bytes);
-            if bytes >= STREAM_BYTES_MAX / 100 * WARN_PERCENT {
-                tracing::warn!(%partition, bytes, most = STREAM_BYTES_MAX,
-                    "the records of a stream are about to reach their quota: then writes of the table are throttled");
+            if bytes >= quota_bytes / 100 * STREAM_QUOTA_WARN_PERCENT {
+                tracing::warn!(%partition, bytes, quota_bytes,
+                    "a stream is near its quota, at which the table's writes are throttled; raise --stream-quota");
             }
             if is_due && let Err(refusal) = replica.ask(KeepStreams { roll_before_ms, drop_before_ms }).await {
                 tracing::debug!(%partition, %refusal, "the shards of a stream are not kept yet");
             }
         }
-        self.fullest_bytes.set(i64::try_from(fullest_bytes).unwrap_or(i64::MAX));
+        set(&self.bytes, all_bytes);
+        set(&self.fullest_bytes, fullest_bytes);
     }
+}
+
+fn set(gauge: &Gauge, bytes: u64) {
+    gauge.set(i64::try_from(bytes).unwrap_or(i64::MAX));
 }

@@ -7,6 +7,7 @@ mod authority;
 mod backups;
 mod conflicts;
 mod export;
+mod health;
 mod insights;
 mod join_secrets;
 mod logs;
@@ -20,6 +21,7 @@ mod tail;
 mod token;
 
 pub use backups::kind_name;
+pub use health::serve_health;
 pub use remote::RemoteCalls;
 pub use socket::{Socket, socket_path};
 pub use status::SILENCE_MAX;

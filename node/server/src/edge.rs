@@ -1,7 +1,7 @@
 //! The HTTP edge over this node, and its end.
 
 use crate::{
-    admin::{Administration, RemoteCalls},
+    admin::{Administration, RemoteCalls, serve_health},
     health::{HealthMetrics, readiness},
 };
 use parking_lot::Mutex;
@@ -55,6 +55,7 @@ pub fn serve(
         audit: Some(administration.audit.clone()),
         administrator: Some(Arc::new(RemoteCalls(administration.clone()))),
     });
+    serve_health(administration);
     links.serve_clients(gateway.clone());
     let shutdown = CancellationToken::new();
     if let Some(tls) = tls.clone() {

@@ -16,6 +16,7 @@ mod decommission;
 mod door;
 mod error;
 mod forward;
+pub mod health;
 mod heartbeat;
 mod host;
 mod impairments;

@@ -2,7 +2,7 @@
 
 use crate::{
     catalog::{Answer, CatalogClient, Message, ReplicaReport, Report, WAIT_MAX, decode, encode},
-    heartbeat,
+    health, heartbeat,
     host::Host,
     members::{self, change_members, hand_over},
     recovery,
@@ -52,6 +52,7 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
             None => Answer::Failed(format!("replica {replica} is not open")),
         },
         Message::Report => Answer::Report(report(client, host)),
+        Message::Health { probe } => Answer::Health(health::own_report(host, probe).await),
         Message::Insights { table_id } => Answer::Insights(host.insights(table_id)),
         Message::Leading => Answer::Leading(leading(client, host)),
         Message::Lend { table_id, pool, wanted } => {

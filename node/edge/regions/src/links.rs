@@ -61,6 +61,8 @@ pub struct Links {
     /// Places of clients' requests on their way to other regions.
     pub(crate) forwarded: Semaphore,
     pub(crate) split_tables: Mutex<SplitTables>,
+    /// The names of the regions that did not answer this node's last meetings, each with the latest error.
+    unreachable: Mutex<BTreeMap<String, String>>,
 }
 
 impl Links {
@@ -70,8 +72,9 @@ impl Links {
         node.regions().serve(Arc::new(service.clone()));
         network.serve(Service::Conflicts, service.conflicts.clone());
         let (metrics, forwarded) = (Metrics::new(registry), Semaphore::new(FORWARDED_MAX));
-        let split_tables = Mutex::default();
-        let links = Arc::new(Links { node: node.clone(), network, service, metrics, forwarded, split_tables });
+        let (split_tables, unreachable) = (Mutex::default(), Mutex::default());
+        let links =
+            Arc::new(Links { node: node.clone(), network, service, metrics, forwarded, split_tables, unreachable });
         node.run("split tables", links.clone().watch_split_tables());
         node.run("links", links.clone().follow());
         node.run("meetings", links.clone().meet_all());
@@ -87,6 +90,11 @@ impl Links {
     pub fn serve_clients(&self, edge: Arc<dyn ClientEdge>) {
         // Called once; a second edge of one node would be our mistake and changes nothing.
         let _ = self.service.edge.set(edge);
+    }
+
+    /// The linked regions that this node cannot reach, by name, each with the latest error.
+    pub fn unreachable(&self) -> BTreeMap<String, String> {
+        self.unreachable.lock().clone()
     }
 
     pub fn node(&self) -> &Arc<Node> {
@@ -208,10 +216,15 @@ impl Links {
             seen.retain(|id, _| catalog.regions().with_id(*id).is_some());
             self.node.region_clocks.retain(|id| catalog.regions().with_id(id).is_some());
             self.metrics.keep(&catalog);
+            let mut unreachable = BTreeMap::new();
             for (region, met) in catalog.regions().linked().zip(met) {
                 self.metrics.note(&region.name, met.as_ref().ok());
-                seen.entry(region.id).or_default().note(&region.name, met);
+                let (seen, error) = (seen.entry(region.id).or_default(), met.clone().err());
+                seen.note(&region.name, met);
+                let error = error.filter(|_| seen.failures >= FAILURES_TOLD);
+                unreachable.extend(error.map(|error| (region.name.clone(), error)));
             }
+            *self.unreachable.lock() = unreachable;
             let has_news = |now: &Catalog| {
                 !now.regions().linked().eq(catalog.regions().linked())
                     || Authorities::of(now).version() != Authorities::of(&catalog).version()

@@ -50,7 +50,8 @@ impl backups_server::Backups for Backups {
         let backup = backup_named(&catalog, &request.into_inner().id)?;
         let mut shown = shown(&catalog, backup);
         if backup.state == BackupState::Creating {
-            (shown.progress, shown.trouble) = (self.copied(&catalog, backup).await, health::trouble(&self.0.archive));
+            (shown.progress, shown.trouble) =
+                tokio::join!(self.copied(&catalog, backup), health::backup_trouble(&self.0));
         }
         Ok(Response::new(shown))
     }

@@ -1,13 +1,16 @@
 //! The cluster's state, gathered from the catalog and from what each node that lives says of itself.
 
-use super::{Administration, anti_entropy, backups};
+use super::{
+    Administration, anti_entropy, backups,
+    health::{cluster_health, failed_replicas},
+};
 use crate::{health, show};
 use futures::future::join_all;
 use stator_accelerator::Figures;
 use stator_catalog::{
     Accelerated, Authorities, Catalog, PartitionDescription, Role, TableDescription, decommission::is_leaving,
 };
-use stator_cluster::{Impairments, NoMajority, ReplicaReport, Report};
+use stator_cluster::{Impairments, ReplicaReport, Report};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_proto::admin::{
     AnsweredFromMemory, Node, Partition, Replica, StatusReply, StatusRequest, Storage, Table, replica,
@@ -37,7 +40,14 @@ fn from_memory(Figures { hits, misses, entries, bytes, age_ms }: Figures) -> Ans
 impl Administration {
     pub(super) async fn report(&self, request: StatusRequest) -> StatusReply {
         let catalog = self.node.catalog();
-        let (seen, of_archive) = tokio::join!(self.look(&catalog), backups::health::warnings(self, &catalog));
+        let (seen, of_nodes) = tokio::join!(self.look(&catalog), cluster_health(self, true));
+        let of_archive = backups::health::warnings(self, &catalog, &of_nodes);
+        let streams = of_nodes.streams(&catalog);
+        let table = |description: &TableDescription, partitions: &[Partition]| Table {
+            stream_bytes: streams.by_table.get(&description.id).copied().unwrap_or(0),
+            ..seen.table(&catalog, description, partitions)
+        };
+        let answering = seen.reports.keys().copied().collect();
         let cluster = catalog.identity();
         let own = seen.reports.get(&self.node.id());
         let catalog_group = seen.reports_of(PartitionId::CATALOG).find(|(_, report)| report.leads);
@@ -62,17 +72,20 @@ impl Administration {
                 .map_or_else(Vec::new, |group| seen.replicas(group)),
             uptime_seconds: self.environment.clock.elapsed().saturating_sub(self.started).as_secs(),
             nodes: catalog.joined_nodes().map(|node| seen.node(&catalog, node, &self.node.impairments)).collect(),
-            tables: catalog.tables().map(|description| seen.table(&catalog, description, &partitions)).collect(),
-            warnings: [of_regions, of_archive, self.warnings(&catalog)].concat(),
+            tables: catalog.tables().map(|description| table(description, &partitions)).collect(),
+            warnings: [
+                of_regions,
+                of_archive,
+                of_nodes.warnings(&answering),
+                streams.warnings(),
+                self.warnings(&catalog),
+            ]
+            .concat(),
+            streams: Some(streams.all),
             verifications,
             archive: backups::health::place(&self.archive, &catalog),
             failing_functions: health::failing_functions(&catalog),
-            without_majority: NoMajority::seen_by(&self.node)
-                .unwrap_or_default()
-                .groups
-                .iter()
-                .map(|id| id.0)
-                .collect(),
+            without_majority: of_nodes.without_majority(self.node.id()).into_iter().collect(),
             storage: Some(self.storage(own)),
             from_memory: Some(from_memory(self.accelerator.figures())),
             partitions: if request.without_partitions { Vec::new() } else { partitions },
@@ -95,19 +108,15 @@ impl Administration {
         Seen { alive, heard_ago: self.node.heard_ago(), reports, replicas }
     }
 
-    /// What is wrong on this node itself, and what waits for somebody.
+    /// Problems that every node sees alike, because they show in the catalog. Those of single nodes are in `health.rs`.
     fn warnings(&self, catalog: &Catalog) -> Vec<String> {
         let mut warnings = Vec::new();
         if Authorities::of(catalog).renewal().is_some() {
             let shows = show::command("authority", &self.data);
             warnings.push(format!("the certificate authority is being replaced: {shows} shows for whom that waits"));
         }
-        if self.audit.is_behind() {
-            let node = self.node.id();
-            warnings.push(format!("the audit log of node {node} is not written: look at its disk, and at its log"));
-        }
         warnings.extend(self.links.warnings(catalog));
-        warnings.extend(self.runner.known_refusal().map(|refusal| refusal.to_string()));
+        warnings.extend(failed_replicas(catalog));
         warnings
     }
 
@@ -232,5 +241,6 @@ fn table(table: &TableDescription, partitions: &[Partition]) -> Table {
         items: own().map(|partition| partition.items).sum(),
         bytes: own().map(|partition| partition.bytes).sum(),
         lags_ms: Default::default(),
+        stream_bytes: 0,
     }
 }

@@ -46,7 +46,11 @@ impl Meter {
 
     /// Returns when it is time for the next look.
     pub async fn show_and_wait(&mut self, things: &str, progress: Option<Progress>, trouble: &str) {
-        progress.into_iter().for_each(|progress| self.show(things, progress, trouble));
+        match progress {
+            Some(progress) => self.show(things, progress, trouble),
+            None if !trouble.is_empty() => self.tell(&format!("waiting, as {trouble}")),
+            None => {}
+        }
         tokio::time::sleep((self.begun.elapsed() / 4).clamp(LOOK_LEAST, LOOK_MOST)).await;
     }
 

@@ -10,7 +10,9 @@ use crate::{
 };
 use serde_json::{Value, json};
 use stator_environment::Environment;
-use stator_proto::admin::{ArchivePlace, Partition, Replica, StatusReply, StatusRequest, Table, replica::Role};
+use stator_proto::admin::{
+    ArchivePlace, Partition, Replica, StatusReply, StatusRequest, Streams, Table, replica::Role,
+};
 use std::{
     collections::BTreeSet,
     io::{self, IsTerminal, Write},
@@ -107,6 +109,9 @@ fn print(status: &StatusReply, with_partitions: bool) {
     }
     show::line(&archive(status.archive.as_ref()));
     status.verifications.iter().for_each(|table| show::line(&super::anti_entropy::status_line(table)));
+    if let Some(all) = status.streams.filter(|all| all.bytes > 0) {
+        show::line(&streams(all));
+    }
     let from_memory = status.from_memory.unwrap_or_default();
     let reads = from_memory.hits + from_memory.misses;
     if let Some(percent) = (from_memory.hits * 100).checked_div(reads) {
@@ -138,19 +143,31 @@ fn archive(place: Option<&ArchivePlace>) -> String {
     }
 }
 
-/// With a column for each consumer that is at work for one of them.
+fn streams(Streams { bytes, deleted_tables_bytes, fullest_bytes, quota_bytes }: Streams) -> String {
+    let deleted = match deleted_tables_bytes {
+        0 => String::new(),
+        deleted => format!(", {} of it for deleted tables", Size(deleted)),
+    };
+    let (bytes, fullest, quota) = (Size(bytes), Size(fullest_bytes), Size(quota_bytes));
+    format!("streams: {bytes}{deleted}; the fullest partition has {fullest} of its quota of {quota}")
+}
+
+/// With a column for each consumer that is at work for one of them, and one for streams if any has records.
 fn tables(tables: &[Table]) {
     let consumers: BTreeSet<&String> = tables.iter().flat_map(|table| table.lags_ms.keys()).collect();
+    let has_streams = tables.iter().any(|table| table.stream_bytes > 0);
     let rows = tables.iter().map(|table| {
+        let stream = has_streams.then(|| Size(table.stream_bytes).to_string());
         let counts = [table.partitions.to_string(), show::count(table.items), Size(table.bytes).to_string()];
         let lags = consumers.iter().map(|consumer| match table.lags_ms.get(*consumer) {
             Some(lag_ms) => show::duration(*lag_ms),
             None => "-".to_owned(),
         });
-        [table.name.clone(), table.status.clone()].into_iter().chain(counts).chain(lags).collect()
+        [table.name.clone(), table.status.clone()].into_iter().chain(counts).chain(stream).chain(lags).collect()
     });
     let lags: Vec<String> = consumers.iter().map(|consumer| format!("{} LAG", consumer.to_uppercase())).collect();
-    let heads = ["TABLE", "STATUS", "PARTITIONS", "ITEMS", "SIZE"].into_iter().chain(lags.iter().map(String::as_str));
+    let heads = ["TABLE", "STATUS", "PARTITIONS", "ITEMS", "SIZE"].into_iter().chain(has_streams.then_some("STREAM"));
+    let heads = heads.chain(lags.iter().map(String::as_str));
     section(&heads.collect::<Vec<_>>(), rows.collect());
 }
 
@@ -198,7 +215,7 @@ fn as_json(status: &StatusReply) -> Value {
     let tables = status.tables.iter().map(|table| {
         json!({
             "id": table.id, "name": table.name, "status": table.status, "partitions": table.partitions,
-            "items": table.items, "bytes": table.bytes, "lags_ms": table.lags_ms,
+            "items": table.items, "bytes": table.bytes, "stream_bytes": table.stream_bytes, "lags_ms": table.lags_ms,
         })
     });
     let partitions = status.partitions.iter().map(|partition| {
@@ -228,7 +245,7 @@ fn as_json(status: &StatusReply) -> Value {
         "catalog_replicas": replicas_as_json(&status.catalog_replicas),
         "nodes": nodes.collect::<Vec<_>>(), "tables": tables.collect::<Vec<_>>(),
         "partitions": partitions.collect::<Vec<_>>(), "failing_functions": failing.collect::<Vec<_>>(),
-        "archive": archive,
+        "archive": archive, "streams": status.streams.map(streams_as_json),
         "anti_entropy": status.verifications.iter().map(super::anti_entropy::status_json).collect::<Vec<_>>(),
         "storage": {
             "log_bytes": storage.log_bytes, "rows_bytes": storage.rows_bytes, "free_bytes": storage.free_bytes,
@@ -239,6 +256,13 @@ fn as_json(status: &StatusReply) -> Value {
             "hits": from_memory.hits, "misses": from_memory.misses, "entries": from_memory.entries,
             "bytes": from_memory.bytes, "age_ms": from_memory.age_ms,
         },
+    })
+}
+
+fn streams_as_json(Streams { bytes, deleted_tables_bytes, fullest_bytes, quota_bytes }: Streams) -> Value {
+    json!({
+        "bytes": bytes, "deleted_tables_bytes": deleted_tables_bytes, "fullest_bytes": fullest_bytes,
+        "quota_bytes": quota_bytes,
     })
 }
 

@@ -48,6 +48,8 @@ pub(crate) enum Message {
     RestartAlone { replica: stator_item::ReplicaId },
     /// Asks how far the snapshots have come that the receiver sends for partitions with a plan.
     SnapshotProgress,
+    /// Asks for the receiver's health report. `probe`: it also tries its archive. Since cluster format 5.
+    Health { probe: bool },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -95,6 +97,8 @@ pub(crate) enum Answer {
     Survey(Survey),
     /// The bytes that each replica has received in its current transfer.
     SnapshotProgress(BTreeMap<stator_item::ReplicaId, u64>),
+    /// `None`: the node is still starting.
+    Health(Option<bytes::Bytes>),
 }
 
 /// The first format of a cluster whose nodes all read [`Answer::Accelerates`].

@@ -1,14 +1,25 @@
 //! What `stator status` says of the archive.
 
 use super::CANCELLED;
-use crate::{admin::Administration, show};
+use crate::{
+    admin::{
+        Administration,
+        health::{ClusterHealth, cluster_health},
+    },
+    show,
+};
 use stator_backups::Archive;
 use stator_catalog::{
     Accelerated, Catalog, TableStatus,
     archive::{BackupState, ChainState, Inventory},
+    cluster::name_nodes,
 };
+use stator_cluster::{Impairment, NoMajority};
 use stator_proto::admin::ArchivePlace;
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// Attempts follow each other sooner: a failure that is older has passed.
 const TROUBLE_FOR: Duration = Duration::from_secs(30);
@@ -27,26 +38,47 @@ pub fn place(archive: &Archive, catalog: &Catalog) -> Option<ArchivePlace> {
 }
 
 /// What the archive has lately failed with on this node; else empty.
-pub fn trouble(archive: &Archive) -> String {
+fn recent_failure(archive: &Archive) -> String {
     archive.last_failure().filter(|(_, ago)| *ago < TROUBLE_FOR).map(|(error, _)| error.to_string()).unwrap_or_default()
 }
 
-/// Each is what is wrong, a colon, and what to do. Where an archive is in use, or was chosen, this node tries it: the work may be another node's.
-pub async fn warnings(admin: &Administration, catalog: &Catalog) -> Vec<String> {
-    let (inventory, mut warnings) = (&catalog.archive, Vec::new());
-    let is_used = inventory.has_files() || !inventory.schedules.is_empty();
-    if (is_used || !admin.archive.is_default) && Accelerated(catalog).stores(admin.node.id()) {
-        let tried = async { if is_used { admin.archive.check().await } else { admin.archive.probe().await } };
-        let reason = match admin.environment.timeout(CHECK_MAX, tried).await {
-            None => format!("it does not answer within {} s", CHECK_MAX.as_secs()),
-            Some(Err(error)) if error.is_of_archive() => error.to_string(),
-            Some(_) => admin.archive.check_keys().map_or_else(|error| error.to_string(), |()| trouble(&admin.archive)),
-        };
-        if !reason.is_empty() {
-            let reason = reason.trim_start_matches("the archive fails: ");
-            warnings.push(format!("the archive fails on node {}: {reason}. {PAGE}", admin.node.id()));
-        }
+/// Why the archive fails on this node; else empty. With `probe`, an archive that is in use or was chosen is tried now.
+pub async fn own_failure(admin: &Administration, catalog: &Catalog, probe: bool) -> String {
+    let (archive, is_used) = (&admin.archive, catalog.archive.has_files() || !catalog.archive.schedules.is_empty());
+    if !probe {
+        return recent_failure(archive);
     }
+    if (!is_used && archive.is_default) || !Accelerated(catalog).stores(admin.node.id()) {
+        return String::new();
+    }
+    let tried = async { if is_used { archive.check().await } else { archive.probe().await } };
+    match admin.environment.timeout(CHECK_MAX, tried).await {
+        None => format!("it does not answer within {} s", CHECK_MAX.as_secs()),
+        Some(Err(error)) if error.is_of_archive() => error.to_string(),
+        Some(_) => archive.check_keys().map_or_else(|error| error.to_string(), |()| recent_failure(archive)),
+    }
+}
+
+/// Why a backup may make no progress, on whichever node; else empty.
+pub async fn backup_trouble(admin: &Administration) -> String {
+    let missing = NoMajority::seen_by(&admin.node).map(|missing| format!("there is {missing}"));
+    let failures = cluster_health(admin, false).await.archive_failures();
+    failures.into_iter().chain(missing).collect::<Vec<_>>().join("; ")
+}
+
+/// The same for a restore, which also needs room on the disks.
+pub async fn restore_trouble(admin: &Administration) -> String {
+    let is_full = |node: &_| admin.node.impairments.of(*node).contains(&Impairment::DiskFull);
+    let full: BTreeSet<_> = admin.node.alive().into_iter().filter(is_full).collect();
+    let full = (!full.is_empty()).then(|| format!("the disk is nearly full on {}", name_nodes(&full)));
+    let other = Some(backup_trouble(admin).await).filter(|trouble| !trouble.is_empty());
+    full.into_iter().chain(other).collect::<Vec<_>>().join("; ")
+}
+
+/// Each is what is wrong, a colon, and what to do.
+pub(in crate::admin) fn warnings(admin: &Administration, catalog: &Catalog, of_nodes: &ClusterHealth) -> Vec<String> {
+    let (inventory, mut warnings) = (&catalog.archive, Vec::new());
+    warnings.extend(of_nodes.archive_failures().iter().map(|failure| format!("{failure}. {PAGE}")));
     let now_ms = admin.environment.clock.wall_ms();
     let command = |words: String| show::command(&words, &admin.data);
     warnings.extend(late(catalog, now_ms, &command));

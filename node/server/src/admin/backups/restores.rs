@@ -132,7 +132,9 @@ impl Backups {
         let (catalog, id) = (self.catalog().await, TableId(table_id));
         let ended = calls::Restore { table_id, ..Default::default() };
         match (catalog.archive.restores.get(&id), catalog.table_by_id(id).map(|table| table.status)) {
-            (Some(restore), _) => calls::Restore { trouble: health::trouble(&self.0.archive), ..shown(id, restore) },
+            (Some(restore), _) => {
+                calls::Restore { trouble: health::restore_trouble(&self.0).await, ..shown(id, restore) }
+            }
             (None, None | Some(TableStatus::Deleting)) => {
                 calls::Restore { failure: "its table was deleted".to_owned(), ..ended }
             }

@@ -1,0 +1,115 @@
+"""The limits on memory and on streams, as clients and operators meet them."""
+
+import json
+import re
+import socket
+import urllib.error
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+from botocore.exceptions import ClientError
+
+import cluster as clusters
+from cluster import DEGRADED, wait_until
+from test_backup_commands import stator
+from test_triggers import create_table
+
+MIB = 1 << 20
+KEYS = [{"pk": {"S": f"item-{number}"}} for number in range(30)]
+TEXT = "x" * 400_000
+BATCH = json.dumps({"RequestItems": {"large": {"Keys": KEYS}}}).encode()
+
+
+def batch_headers(cluster, node):
+    headers = {"X-Amz-Target": "DynamoDB_20120810.BatchGetItem", "Content-Type": "application/x-amz-json-1.0"}
+    request = AWSRequest("POST", node.endpoint, headers, BATCH)
+    SigV4Auth(Credentials(cluster.access_key, cluster.secret_key), "dynamodb", cluster.region).add_auth(request)
+    return dict(request.headers)
+
+
+def ask_without_reading(cluster, node):
+    """Sends the batch, and returns the connection."""
+    headers = batch_headers(cluster, node) | {"Host": f"127.0.0.1:{node.port}", "Content-Length": len(BATCH)}
+    lines = ["POST / HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
+    connection = socket.create_connection(("127.0.0.1", node.port))
+    connection.sendall("\r\n".join(lines).encode() + BATCH)
+    return connection
+
+
+def read_batch(cluster, node):
+    """Retries until a reply has all items. Does not parse it, because Python would be the bottleneck."""
+
+    def is_complete():
+        request = urllib.request.Request(node.endpoint, BATCH, batch_headers(cluster, node))
+        try:
+            with urllib.request.urlopen(request, timeout=60) as reply:
+                return len(reply.read()) > len(KEYS) * len(TEXT)
+        except urllib.error.HTTPError as error:
+            assert error.code >= 500 or b"ThrottlingException" in error.read()
+            return False
+
+    return wait_until(is_complete, 180, "a complete reply")
+
+
+def peak_resident_bytes(node):
+    return int(re.search(r"VmHWM:\s+(\d+) kB", Path(f"/proc/{node.process.pid}/status").read_text())[1]) << 10
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("nodes", "quick", "stalled"), [(1, 200, 0), (1, 20, 180), (2, 20, 180)])
+def test_200_clients_that_ask_for_12_mb_each_stay_within_the_memory_limit(tmp_path, nodes, quick, stalled):
+    cluster = clusters.started_nodes(tmp_path, nodes)
+    if nodes == 2:
+        # It stores nothing, so it forwards every read.
+        cluster.nodes[1].arguments[0] = "accelerator"
+        clusters.accelerated(cluster)
+    with ExitStack() as stack:
+        stack.callback(clusters.start(cluster).kill)
+        node, client = cluster.nodes[-1], cluster.client(node=-1, attempts_max=10)
+        create_table(client, "large")
+        for key in KEYS:
+            client.put_item(TableName="large", Item=key | {"text": {"S": TEXT}})
+        if nodes == 2:
+            # The node must have seen that the items are large, or the first requests flood the link to the other node.
+            read_batch(cluster, node)
+        for _ in range(stalled):
+            stack.enter_context(ask_without_reading(cluster, node))
+        with ThreadPoolExecutor(quick) as pool:
+            reads = [pool.submit(read_batch, cluster, node) for _ in range(quick)]
+            while not all(read.done() for read in reads):
+                assert "Item" not in client.get_item(TableName="large", Key={"pk": {"S": "small"}})
+            assert all(read.result() for read in reads)
+        assert max(map(peak_resident_bytes, cluster.nodes)) <= 512 * MIB
+        wait_until(lambda: cluster.metric("stator_gateway_reply_bytes") == 0, 120, "the end of all stalled replies")
+
+
+def test_only_a_stream_with_images_reaches_the_quota_and_the_status_names_it(tmp_path):
+    cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--stream-quota", "4MiB"))
+    try:
+        client, (node,) = cluster.client(attempts_max=1), cluster.nodes
+
+        def overwrite(table, view):
+            create_table(client, table, StreamSpecification={"StreamEnabled": True, "StreamViewType": view})
+            for version in range(10):
+                client.put_item(TableName=table, Item=KEYS[0] | {"text": {"S": f"{version}{TEXT}"}})
+
+        overwrite("keys", "KEYS_ONLY")
+        assert 0 < node.ask("status")["streams"]["bytes"] < 1_000
+        with pytest.raises(ClientError, match="ThrottlingException.*quota"):
+            overwrite("images", "NEW_AND_OLD_IMAGES")
+        status = stator(node, "status", exits=DEGRADED)
+        assert status.startswith("DEGRADED: the stream of table images has reached its quota")
+        assert "of its quota of 4 MiB" in status and " STREAM" in status
+        assert cluster.metric("stator_streams_quota_bytes") == 4 * MIB
+
+        client.delete_table(TableName="images")
+        wait_until(lambda: node.ask("status")["streams"]["deleted_tables_bytes"] >= 4 * MIB, what="the deletion")
+        assert "of it for deleted tables" in stator(node, "status")
+    finally:
+        cluster.kill()
