@@ -158,3 +158,31 @@ tests:
         exp_samples:
           - {labels: '{alertname="StatorBackupsLate", severity="ticket", table="orders"}', value: 1}
           - {labels: '{alertname="StatorBackupsLate", severity="ticket"}', value: 1}
+
+  - name: a stream grows towards its quota
+    interval: 1m
+    input_series:
+      - {series: 'stator_streams_fullest_bytes{job="stator", cluster="c", instance="1"}', values: 70+1x30}
+      - {series: 'stator_streams_quota_bytes{job="stator", cluster="c", instance="1"}', values: 100x30}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples:
+          - {labels: '{alertname="StatorStreamNearQuota", severity="page"}', value: 1}
+
+  - name: a region misses one check, and later stays unreachable from one node
+    interval: 1m
+    input_series:
+      - {series: 'stator_regions_up{job="stator", cluster="c", instance="1", region="eu"}', values: 1 0 1 1 1 0x10}
+      - {series: 'stator_regions_up{job="stator", cluster="c", instance="2", region="eu"}', values: 1x15}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="StatorRegionUnreachable", severity="ticket", region="eu"}', value: 1}

@@ -74,3 +74,25 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.cluster }} is late with backups{{ with $labels.table }} of {{ . }}{{ end }}; stator status says why"
           runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorbackupslate
+
+      # Records stay for a day, so a partition at its quota takes no writes for hours.
+      - alert: StatorStreamNearQuota
+        expr: |
+          max by (cluster) (stator_streams_fullest_bytes / stator_streams_quota_bytes) >= 0.8
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "A stream in cluster {{ $labels.cluster }} is at {{ $value | humanizePercentage }} of its quota"
+          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorstreamnearquota
+
+      # One node is enough, because each node sends the changes of the partitions that it leads.
+      - alert: StatorRegionUnreachable
+        expr: |
+          min by (cluster, region) (stator_regions_up) == 0
+        for: 2m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} cannot reach region {{ $labels.region }}"
+          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorregionunreachable

@@ -9,6 +9,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 import cluster as clusters
+from region import Region
 from test_backup_commands import stator
 from test_functions import lambda_client
 from test_status import create_function
@@ -41,8 +42,13 @@ def test_prometheus_reads_the_queries_of_the_dashboard(tmp_path):
 
 
 def test_every_metric_that_is_named_is_served(tmp_path):
-    cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
+    (tmp_path / "away").mkdir()
+    home, away = Region(tmp_path, "us-east-1"), Region(tmp_path / "away", "eu-west-1")
+    cluster = clusters.start(home.cluster)
     try:
+        clusters.start(away.cluster)
+        home.link(away)
+        clusters.wait_until(lambda: "stator_regions_up{" in home.node.metrics(), what="the first check of the region")
         # Some have no series before something has gone wrong.
         client, (node,) = cluster.client(), cluster.nodes
         with pytest.raises(ClientError):
@@ -58,4 +64,5 @@ def test_every_metric_that_is_named_is_served(tmp_path):
         served = set(re.findall(r"^\w+", node.metrics(), re.MULTILINE))
     finally:
         cluster.kill()
+        away.cluster.kill()
     assert set(re.findall(r"\bstator_\w+", ALERTS + DASHBOARD + PAGE)) - served == set()
