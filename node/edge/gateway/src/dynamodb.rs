@@ -93,6 +93,7 @@ impl Gateway {
         };
         handler.answer().await?;
         let body: ReplyBody = handler.pieces.into_iter().chain([handler.out.into()]).collect();
+        call.reply_memory.reserve_reply(body.len())?;
         Ok(reply::typed(200, body, content_type))
     }
 

@@ -4,6 +4,7 @@ use crate::{
     audit::Trail,
     dynamodb::OperationHandler,
     fan_out::{self, consistency},
+    reply_memory::{wait_before_write, write_returns_item},
 };
 use stator_api::{
     ApiError,
@@ -50,11 +51,14 @@ impl OperationHandler<'_> {
     }
 
     async fn submit<T: OneItem>(
-        &self,
+        &mut self,
         input: &T,
         table: &TableDescription,
     ) -> Result<Result<Reply, Refusal>, ApiError> {
         let (mut routed, read) = (input.command(table)?, consistency(input.consistency()));
+        if write_returns_item(&routed.command) {
+            wait_before_write(self).await?;
+        }
         routed.command.set_writer(self.writer);
         Trail::command(self, table.id, &routed.command);
         let outcome = self.door.submit(table.id, routed.token, routed.command, read, self.deadline).await;

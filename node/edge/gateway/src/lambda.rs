@@ -6,7 +6,7 @@ use crate::{
     gateway::Gateway,
     reply,
     reply_body::ReplyBody,
-    reply_memory::PendingReply,
+    reply_memory::{PendingReply, wait_for_end_of_overdraft},
     request_id::RequestId,
     service::{Call, Refusal, Service},
 };
@@ -14,7 +14,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, req
 use stator_api::{ApiError, arn::Owner, sigv4::is_lambda_path};
 use stator_invocation::{Answer, RequestContext};
 use stator_lambda::{
-    CODE_BODY_BYTES_MAX, HttpRequest, LambdaError, Routed, Wire, lineage::TRACE_HEADER, query, request::Header, route,
+    CODE_BODY_BYTES_MAX, HttpRequest, LambdaError, Operation, Routed, Wire, lineage::TRACE_HEADER, query,
+    request::Header, route,
 };
 use std::borrow::Cow;
 
@@ -69,6 +70,10 @@ impl Service for Lambda {
         })?;
         let routed = self.0.as_ref().ok_or(LambdaError::UnknownOperation)?;
         let (head, headers) = (call.head, Headers(&call.head.headers));
+        let is_synchronous = !matches!(headers.text("x-amz-invocation-type"), Some("Event" | "DryRun"));
+        if routed.operation == Operation::Invoke && is_synchronous {
+            wait_for_end_of_overdraft(gateway, call).await?;
+        }
         let parameters = query(head.uri.query().unwrap_or_default());
         let request = HttpRequest::new(routed, &parameters, &headers, &admitted.body.bytes);
         let host = headers.text("host").or(head.uri.authority().map(|authority| authority.as_str()));

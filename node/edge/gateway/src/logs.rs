@@ -4,6 +4,7 @@ use crate::{
     gateway::Gateway,
     reply::{self, JSON_1_1},
     reply_body::ReplyBody,
+    reply_memory::wait_for_end_of_overdraft,
     service::{Call, Refusal, Service, is_json, target},
 };
 use http::{Response, request};
@@ -28,6 +29,7 @@ impl Service for Logs {
     }
 
     async fn answer(&mut self, gateway: &Gateway, call: &Call<'_>) -> Result<Response<ReplyBody>, LogsError> {
+        wait_for_end_of_overdraft(gateway, call).await?;
         let admitted = call.admitted()?;
         let operation = self.0.clone()?;
         let logs = gateway.logs.as_ref().ok_or(LogsError::UnknownOperation)?;

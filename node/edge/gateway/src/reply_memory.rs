@@ -4,15 +4,19 @@
 //! reply is built from them. If the pool has no room, the request drops its items, waits in a queue for the most that its
 //! operation can need, and runs once more. A small reply never touches the pool.
 //!
-//! A write or a function call cannot be repeated, so its reply may overdraw the pool. New requests wait while it is
-//! overdrawn. See `docs/design/memory.md`.
+//! A write or a function call cannot be repeated, so its reply may overdraw the pool. Those whose reply can be large
+//! wait while it is overdrawn. See `docs/design/memory.md`.
 
 mod item_sizes;
+mod overdraft;
 mod pool;
 mod slow_readers;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use overdraft::{
+    transaction_returns_items, wait_before_write, wait_for_end_of_overdraft, write_returns_item,
+};
 pub(crate) use pool::{ReplyPool, ReplyReservation};
 pub(crate) use slow_readers::{PendingReply, SlowReaders};
 
@@ -27,7 +31,7 @@ use std::sync::Arc;
 const SMALL_BYTES_MAX: usize = 16 << 10;
 /// The most that a page of a Query, Scan, search or stream reads: 1 MiB, and the item that crosses that limit.
 pub(crate) const PAGE_BYTES_MAX: usize = (1 << 20) + stator_item::size::ITEM_BYTES_MAX;
-/// Items and the reply that is built from them are in memory together.
+/// Items and the reply that is built from them are in memory together. A longer reply is reserved once it is built.
 const COPIES: usize = 2;
 /// A batch that has read no more than this is treated like a page, so it does not queue behind large batches.
 const MEDIUM_BATCH_BYTES_MAX: usize = 512 << 10;
@@ -42,11 +46,15 @@ pub(crate) struct ReplyMemory<'p> {
 struct State {
     /// Bytes of the items that this attempt has read.
     read_bytes: usize,
+    /// The most bytes of items that the operation can read.
+    bytes_max: usize,
     reservation: Option<ReplyReservation>,
     /// Set when this attempt found no room: the bytes to wait for before the next one.
     shortage: Option<usize>,
-    /// The request has waited for its worst case, so it is not refused again.
+    /// The request has waited for its worst case, so its items are not refused again.
     has_waited: bool,
+    /// An attempt found no room for its finished reply, so the request's wait covers the length of that reply.
+    is_length_known: bool,
 }
 
 impl<'p> ReplyMemory<'p> {
@@ -85,24 +93,45 @@ impl<'p> ReplyMemory<'p> {
         self.admit(outcome, bytes_max)
     }
 
+    /// Reserves the `length` of a read's finished reply, which can be several times the size of its items. Does nothing
+    /// for a request that has read no items, because it may not be repeatable. Fails as
+    /// [`reserve`](ReplyMemory::reserve) does.
+    pub fn reserve_reply(&self, length: usize) -> Result<(), Refusal> {
+        let state = &mut *self.state.lock();
+        if state.read_bytes == 0 || length <= SMALL_BYTES_MAX || state.shortage.is_some() {
+            return Ok(());
+        }
+        let may_overdraw = state.has_waited && state.is_length_known;
+        if self.grow(state, length, may_overdraw) {
+            return Ok(());
+        }
+        state.is_length_known = true;
+        state.shortage = Some((length + state.read_bytes).max(state.bytes_max * COPIES));
+        Err(Refusal::Overloaded)
+    }
+
     /// Grows the reservation so that it covers `items_bytes` of items and their reply.
     fn cover(&self, state: &mut State, items_bytes: usize, bytes_max: usize) -> Result<(), Refusal> {
         if state.shortage.is_some() {
             return Err(Refusal::Overloaded);
         }
-        if items_bytes <= SMALL_BYTES_MAX {
+        state.bytes_max = bytes_max;
+        let may_overdraw = state.has_waited;
+        if items_bytes <= SMALL_BYTES_MAX || self.grow(state, items_bytes * COPIES, may_overdraw) {
             return Ok(());
         }
-        let needed = items_bytes * COPIES;
+        state.shortage = Some(items_bytes.max(bytes_max) * COPIES);
+        Err(Refusal::Overloaded)
+    }
+
+    /// Grows the reservation to at least `needed` bytes. Returns `false` if there is no room.
+    fn grow(&self, state: &mut State, needed: usize, may_overdraw: bool) -> bool {
+        let is_large = state.bytes_max > PAGE_BYTES_MAX && needed > MEDIUM_BATCH_BYTES_MAX * COPIES;
         let reservation = state.reservation.get_or_insert_with(|| self.pool.empty());
-        let is_large = bytes_max > PAGE_BYTES_MAX && items_bytes > MEDIUM_BATCH_BYTES_MAX;
-        if state.has_waited {
+        if may_overdraw {
             reservation.force_to(needed.max(reservation.bytes()));
-        } else if needed > reservation.bytes() && !reservation.try_grow_to(needed, is_large) {
-            state.shortage = Some(needed.max(bytes_max * COPIES));
-            return Err(Refusal::Overloaded);
         }
-        Ok(())
+        needed <= reservation.bytes() || reservation.try_grow_to(needed, is_large)
     }
 
     /// Passes a partition's reply on if there is memory for its items. Fails as [`reserve`](ReplyMemory::reserve) does.
@@ -134,17 +163,13 @@ impl<'p> ReplyMemory<'p> {
         })
     }
 
-    /// Whether the next attempt has to [`wait`](ReplyMemory::wait).
-    fn must_wait(&self) -> bool {
-        self.is_short() || self.pool.is_overdrawn()
-    }
-
-    /// Waits for the memory that the last attempt lacked or, before the first attempt, for the end of an overdraft.
+    /// Waits for the memory that the last attempt lacked.
     async fn wait(&self) {
-        let State { shortage, .. } = std::mem::take(&mut *self.state.lock());
-        let Some(bytes) = shortage else { return self.pool.wait_for_end_of_overdraft().await };
+        // This also releases the reservation of the last attempt.
+        let State { shortage, is_length_known, .. } = std::mem::take(&mut *self.state.lock());
+        let Some(bytes) = shortage else { return };
         let reservation = Some(self.pool.reserve(bytes).await);
-        *self.state.lock() = State { reservation, has_waited: true, ..State::default() };
+        *self.state.lock() = State { reservation, has_waited: true, is_length_known, ..State::default() };
     }
 }
 
@@ -159,13 +184,12 @@ fn item_bytes(reply: &Reply) -> usize {
     }
 }
 
-/// Called before each attempt of a request. Returns at once unless memory for replies is short.
+/// Called before each attempt of a request. Returns at once unless the last attempt found no room.
 ///
 /// # Errors
 /// `Throttled` if there is no room within the time limit of a request.
 pub(crate) async fn wait_for_room(gateway: &Gateway, call: &Call<'_>) -> Result<(), ApiError> {
-    // A refused request may be unauthenticated, and must not be able to wait here.
-    if !call.reply_memory.must_wait() || call.received.outcome.is_err() {
+    if !call.reply_memory.is_short() {
         return Ok(());
     }
     call.trail.clear_items();

@@ -1,6 +1,12 @@
 //! PartiQL: ExecuteStatement and BatchExecuteStatement.
 
-use crate::{audit::Trail, dynamodb::OperationHandler, fan_out, items::submit_batch};
+use crate::{
+    audit::Trail,
+    dynamodb::OperationHandler,
+    fan_out,
+    items::submit_batch,
+    reply_memory::{wait_before_write, write_returns_item},
+};
 use stator_api::{
     ApiError,
     operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables},
@@ -26,6 +32,9 @@ impl OperationHandler<'_> {
         match input.execution(table)? {
             Execution::Write(routed) => {
                 let (token, mut command) = (routed.token, routed.command);
+                if write_returns_item(&command) {
+                    wait_before_write(self).await?;
+                }
                 command.set_writer(self.writer);
                 Trail::command(self, table.id, &command);
                 let outcome = self.door.submit(table.id, token, command, Consistency::Strong, self.deadline).await;
@@ -50,6 +59,9 @@ impl OperationHandler<'_> {
         }
         input.authorize(|action| self.authorize(action));
         let (batch, commands) = input.commands(&tables);
+        if commands.iter().any(|one| write_returns_item(&one.command)) {
+            wait_before_write(self).await?;
+        }
         let outcomes = submit_batch(self, self.with_writer(commands)).await;
         input.render(&tables, &batch, outcomes, &mut self.out)
     }

@@ -1,6 +1,10 @@
 //! TransactWriteItems, TransactGetItems and ExecuteTransaction.
 
-use crate::{audit::Trail, dynamodb::OperationHandler};
+use crate::{
+    audit::Trail,
+    dynamodb::OperationHandler,
+    reply_memory::{transaction_returns_items, wait_before_write},
+};
 use stator_api::{
     ApiError,
     operation::{
@@ -30,6 +34,9 @@ impl OperationHandler<'_> {
     ) -> Result<(TablesByName, Outcome), ApiError> {
         let mut tables = self.authorized_tables(input.actions()).await?;
         let (mut writes, request) = input.writes(&tables)?;
+        if transaction_returns_items(&writes) {
+            wait_before_write(self).await?;
+        }
         let mut done = self.write(&writes, request).await;
         if done == Err(Refusal::NoSuchTable)
             && let Some(successors) = self.find_recreated_tables(&tables, input.actions()).await?
@@ -79,6 +86,9 @@ impl OperationHandler<'_> {
                 input.render_read(tables, &reads, &got, &mut self.out)
             }
             Transaction::Writes(writes, request) => {
+                if transaction_returns_items(&writes) {
+                    wait_before_write(self).await?;
+                }
                 let done = self.write(&writes, request).await;
                 let done = done.map_err(|refusal| input.refusal(refusal))?;
                 let outcome = self.write_outcome(done, input.reads_of_repeat(&writes)).await?;

@@ -114,7 +114,9 @@ impl Asked {
         if let Request::TransactWriteItems(writes, _) = &request {
             schemas.extend(writes.iter().filter_map(|write| references.schema(&write.table).cloned()));
         }
-        answer(&mut handler, &request, &references).await
+        let reply = answer(&mut handler, &request, &references).await?;
+        call.reply_memory.reserve_reply(reply.len())?;
+        Ok(reply)
     }
 }
 

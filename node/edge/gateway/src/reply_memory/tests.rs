@@ -21,7 +21,6 @@ fn a_small_reply_reserves_nothing_even_when_the_pool_is_full() {
     let (pool, reserved) = pool();
     let _full = pending(&pool, 64 * MIB);
     let memory = ReplyMemory::new(&pool);
-    assert!(!memory.must_wait());
     assert_eq!(memory.reserve(SMALL_BYTES_MAX, 16 * MIB), Ok(()));
     assert!(memory.finish(SMALL_BYTES_MAX).is_none());
     assert_eq!(reserved.get(), 64 << 20);
@@ -74,15 +73,27 @@ fn a_batch_reserves_before_it_reads_while_the_items_of_its_table_are_large() {
 }
 
 #[test]
-fn requests_wait_while_replies_that_cannot_be_repeated_overdraw_the_pool() {
+fn an_overdraft_ends_when_enough_replies_are_written() {
     let (pool, _) = pool();
     let (_first, second) = (pending(&pool, 60 * MIB), pending(&pool, 6 * MIB));
-    let memory = ReplyMemory::new(&pool);
-    assert!(memory.must_wait());
-    let mut waiting = pin!(memory.wait());
+    let mut waiting = pin!(pool.wait_for_end_of_overdraft());
     assert!(waiting.as_mut().now_or_never().is_none());
     drop(second);
     assert!(waiting.now_or_never().is_some());
+}
+
+#[test]
+fn a_reply_much_longer_than_its_items_overdraws_only_after_it_has_queued() {
+    let (pool, reserved) = pool();
+    let memory = ReplyMemory::new(&pool);
+    memory.reserve(16 * MIB, 16 * MIB).unwrap();
+    assert_eq!(memory.reserve_reply(112 * MIB), Err(Refusal::Overloaded));
+    assert!(memory.is_short() && !pool.is_overdrawn());
+    assert!(memory.wait().now_or_never().is_some());
+    memory.reserve(16 * MIB, 16 * MIB).unwrap();
+    assert_eq!(memory.reserve_reply(112 * MIB), Ok(()));
+    assert_eq!(reserved.get(), 112 << 20);
+    assert_eq!(ReplyMemory::new(&pool).reserve_reply(MIB), Ok(()), "a write must not run again");
 }
 
 /// Never yields, so only the test runs the checks.

@@ -79,3 +79,24 @@ async fn a_large_read_that_waited_for_memory_gets_its_whole_reply() {
     }
     assert_eq!(edge.gateway.metrics.reply_bytes.get(), 0);
 }
+
+#[tokio::test]
+async fn an_overdraft_throttles_writes_that_return_items_but_not_other_writes_or_small_reads() {
+    let (edge, mut client) = edge(Duration::from_millis(100)).await;
+    let mut overdraft = edge.gateway.replies.empty();
+    overdraft.force_to(2 * POOL_BYTES);
+    let small = json!({"TableName": "music", "Key": key("small")});
+    let (mut delete, mut checked) = (small.clone(), small.clone());
+    delete["ReturnValues"] = json!("ALL_OLD");
+    checked["ReturnValuesOnConditionCheckFailure"] = json!("ALL_OLD");
+    let statement = "DELETE FROM music WHERE artist = 'a' AND song = 'small' RETURNING ALL OLD *";
+    for (operation, body) in [
+        ("DeleteItem", delete),
+        ("TransactWriteItems", json!({"TransactItems": [{"Delete": checked}]})),
+        ("ExecuteStatement", json!({"Statement": statement})),
+    ] {
+        assert_eq!(client.call(operation, body).await.error(), (400, "ThrottlingException".into()), "{operation}");
+    }
+    assert!(client.ok("GetItem", small.clone()).await["Item"].is_object());
+    client.ok("DeleteItem", small).await;
+}
