@@ -1,8 +1,8 @@
 //! Bounds the memory of replies, from the moment their items are read until their last byte is written.
 //!
 //! The size of a reply is not known before its items are read. So a read reserves memory as items arrive, and before the
-//! reply is built from them. If the pool has no room, the request drops its items, waits in a queue for the most that its
-//! operation can need, and runs once more. A small reply never touches the pool.
+//! reply is built from them. If the pool has no room, the request drops its items, waits in a queue for memory, and
+//! runs again. A small reply never touches the pool.
 //!
 //! A write or a function call cannot be repeated, so its reply may overdraw the pool. Those whose reply can be large
 //! wait while it is overdrawn. See `docs/design/memory.md`.
@@ -33,8 +33,8 @@ const SMALL_BYTES_MAX: usize = 16 << 10;
 pub(crate) const PAGE_BYTES_MAX: usize = (1 << 20) + stator_item::size::ITEM_BYTES_MAX;
 /// Items and the reply that is built from them are in memory together. A longer reply is reserved once it is built.
 const COPIES: usize = 2;
-/// A batch that has read no more than this is treated like a page, so it does not queue behind large batches.
-const MEDIUM_BATCH_BYTES_MAX: usize = 512 << 10;
+/// A reservation up to this size may use the whole pool, and does not queue behind larger ones.
+const PAGE_RESERVATION_BYTES: usize = PAGE_BYTES_MAX * COPIES;
 
 /// The memory for the reply of one request.
 pub(crate) struct ReplyMemory<'p> {
@@ -48,13 +48,30 @@ struct State {
     read_bytes: usize,
     /// The most bytes of items that the operation can read.
     bytes_max: usize,
+    /// The number of keys of a batch (0 for other operations), and the number that this attempt has read.
+    batch_keys: usize,
+    read_keys: usize,
     reservation: Option<ReplyReservation>,
     /// Set when this attempt found no room: the bytes to wait for before the next one.
     shortage: Option<usize>,
+    /// The request has been through the queue.
+    has_queued: bool,
     /// The request has waited for its worst case, so its items are not refused again.
     has_waited: bool,
     /// An attempt found no room for its finished reply, so the request's wait covers the length of that reply.
     is_length_known: bool,
+}
+
+impl State {
+    /// Bytes of items to queue for, given that `items_bytes` were read or are expected. A batch first tries an
+    /// estimate, because its worst case is often far larger and takes most of the pool.
+    fn items_bytes_to_wait_for(&self, items_bytes: usize) -> usize {
+        if self.batch_keys == 0 || self.has_queued {
+            return items_bytes.max(self.bytes_max);
+        }
+        let estimate = self.read_bytes.div_ceil(self.read_keys.max(1)) * self.batch_keys;
+        items_bytes.max(estimate.min(self.bytes_max))
+    }
 }
 
 impl<'p> ReplyMemory<'p> {
@@ -76,8 +93,11 @@ impl<'p> ReplyMemory<'p> {
     /// Reserves memory before a batch reads `count` items of a table, if the table's last item was large. Then a node
     /// under load does not fetch items only to drop them. Fails as [`reserve`](ReplyMemory::reserve) does.
     pub fn reserve_for_batch(&self, table: TableId, count: usize, bytes_max: usize) -> Result<(), Refusal> {
-        let expected = (self.pool.item_sizes.last(table) * count).min(bytes_max);
-        self.cover(&mut self.state.lock(), expected, bytes_max)
+        let state = &mut *self.state.lock();
+        state.batch_keys = count;
+        // A batch that has queued holds its memory already. Another estimate must not send it back to the queue.
+        let expected = if state.has_queued { 0 } else { (self.pool.item_sizes.last(table) * count).min(bytes_max) };
+        self.cover(state, expected, bytes_max)
     }
 
     /// As [`admit`](ReplyMemory::admit), for an item of a batch. Remembers its size for later batches.
@@ -89,6 +109,7 @@ impl<'p> ReplyMemory<'p> {
     ) -> Result<Reply, Refusal> {
         if let Ok(reply) = &outcome {
             self.pool.item_sizes.record(table, item_bytes(reply));
+            self.state.lock().read_keys += 1;
         }
         self.admit(outcome, bytes_max)
     }
@@ -106,7 +127,8 @@ impl<'p> ReplyMemory<'p> {
             return Ok(());
         }
         state.is_length_known = true;
-        state.shortage = Some((length + state.read_bytes).max(state.bytes_max * COPIES));
+        let for_items = state.items_bytes_to_wait_for(state.read_bytes) * COPIES;
+        state.shortage = Some((length + state.read_bytes).max(for_items));
         Err(Refusal::Overloaded)
     }
 
@@ -120,18 +142,20 @@ impl<'p> ReplyMemory<'p> {
         if items_bytes <= SMALL_BYTES_MAX || self.grow(state, items_bytes * COPIES, may_overdraw) {
             return Ok(());
         }
-        state.shortage = Some(items_bytes.max(bytes_max) * COPIES);
+        state.shortage = Some(state.items_bytes_to_wait_for(items_bytes) * COPIES);
         Err(Refusal::Overloaded)
     }
 
     /// Grows the reservation to at least `needed` bytes. Returns `false` if there is no room.
     fn grow(&self, state: &mut State, needed: usize, may_overdraw: bool) -> bool {
-        let is_large = state.bytes_max > PAGE_BYTES_MAX && needed > MEDIUM_BATCH_BYTES_MAX * COPIES;
+        let is_large = state.bytes_max > PAGE_BYTES_MAX && needed > PAGE_RESERVATION_BYTES;
+        // A large reservation does not overtake waiting requests, unless it has had its turn in the queue.
+        let must_queue = is_large && !state.has_queued && self.pool.has_waiters();
         let reservation = state.reservation.get_or_insert_with(|| self.pool.empty());
         if may_overdraw {
             reservation.force_to(needed.max(reservation.bytes()));
         }
-        needed <= reservation.bytes() || reservation.try_grow_to(needed, is_large)
+        needed <= reservation.bytes() || (!must_queue && reservation.try_grow_to(needed, is_large))
     }
 
     /// Passes a partition's reply on if there is memory for its items. Fails as [`reserve`](ReplyMemory::reserve) does.
@@ -166,10 +190,11 @@ impl<'p> ReplyMemory<'p> {
     /// Waits for the memory that the last attempt lacked.
     async fn wait(&self) {
         // This also releases the reservation of the last attempt.
-        let State { shortage, is_length_known, .. } = std::mem::take(&mut *self.state.lock());
+        let State { shortage, bytes_max, is_length_known, .. } = std::mem::take(&mut *self.state.lock());
         let Some(bytes) = shortage else { return };
         let reservation = Some(self.pool.reserve(bytes).await);
-        *self.state.lock() = State { reservation, has_waited: true, is_length_known, ..State::default() };
+        let has_waited = bytes >= bytes_max * COPIES;
+        *self.state.lock() = State { reservation, has_queued: true, has_waited, is_length_known, ..State::default() };
     }
 }
 

@@ -1,6 +1,6 @@
 //! The memory that all replies of a node share.
 
-use super::item_sizes::ItemSizes;
+use super::{PAGE_RESERVATION_BYTES, item_sizes::ItemSizes};
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::{
     Arc,
@@ -14,7 +14,7 @@ pub(crate) struct ReplyPool {
     reserved: AtomicUsize,
     /// The number of requests that wait for memory.
     waiting: AtomicUsize,
-    /// Held by the first of them. Tokio's mutex is fair, so they are served in order of arrival.
+    /// Held by the first large request. Tokio's mutex is fair, so large requests are served in order of arrival.
     queue: Mutex<()>,
     released: Notify,
     reserved_gauge: Gauge,
@@ -47,12 +47,13 @@ impl ReplyPool {
         ReplyReservation { pool: self.clone(), bytes: 0 }
     }
 
-    /// Waits in the queue for `bytes`, or for half of the pool if that is less. The caller sets the deadline.
+    /// Waits for `bytes`, or for half of the pool if that is less. The caller sets the deadline.
     pub async fn reserve(self: &Arc<Self>, bytes: usize) -> ReplyReservation {
+        let is_large = bytes > PAGE_RESERVATION_BYTES;
         let bytes = bytes.min(self.bytes_max / 2);
         let _waiting = Waiting::begin(self);
-        let _first = self.queue.lock().await;
-        self.wait_until(|| self.try_add(bytes, self.large_bytes_max())).await;
+        let _first = if is_large { Some(self.queue.lock().await) } else { None };
+        self.wait_until(|| self.try_add(bytes, self.limit(is_large))).await;
         ReplyReservation { pool: self.clone(), bytes }
     }
 
@@ -70,8 +71,8 @@ impl ReplyPool {
     }
 
     /// Large replies leave a quarter of the pool to single items and pages.
-    fn large_bytes_max(&self) -> usize {
-        self.bytes_max / 4 * 3
+    fn limit(&self, is_large: bool) -> usize {
+        if is_large { self.bytes_max / 4 * 3 } else { self.bytes_max }
     }
 
     async fn wait_until(&self, is_done: impl Fn() -> bool) {
@@ -108,13 +109,10 @@ impl ReplyReservation {
         self.bytes
     }
 
-    /// Grows to at least `bytes` if there is room now. A large reservation does not overtake waiting requests.
+    /// Grows to at least `bytes` if there is room now.
     pub fn try_grow_to(&mut self, bytes: usize, is_large: bool) -> bool {
         let (pool, more) = (&self.pool, bytes.saturating_sub(self.bytes));
-        let fits = match is_large {
-            true => !pool.has_waiters() && pool.try_add(more, pool.large_bytes_max()),
-            false => pool.try_add(more, pool.bytes_max),
-        };
+        let fits = pool.try_add(more, pool.limit(is_large));
         if fits {
             self.bytes += more;
         }

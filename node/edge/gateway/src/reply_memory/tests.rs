@@ -47,7 +47,7 @@ fn a_large_read_without_room_waits_in_order_while_pages_pass() {
     assert_eq!(first.reserve(12 * MIB, 16 * MIB), Err(Refusal::Overloaded));
     let mut waiting = pin!(first.wait());
     assert!(waiting.as_mut().now_or_never().is_none());
-    assert_eq!(second.reserve(MIB, 16 * MIB), Err(Refusal::Overloaded), "it fits, but must not overtake");
+    assert_eq!(second.reserve(2 * MIB, 16 * MIB), Err(Refusal::Overloaded), "it fits, but must not overtake");
     assert_eq!(page.reserve(MIB, PAGE_BYTES_MAX), Ok(()));
     drop(sending);
     assert!(waiting.now_or_never().is_some());
@@ -70,6 +70,33 @@ fn a_batch_reserves_before_it_reads_while_the_items_of_its_table_are_large() {
     assert_eq!([reserved_ahead(1), reserved_ahead(2)], [4 << 20, 0]);
     read(100);
     assert_eq!(reserved_ahead(1), 0);
+}
+
+#[test]
+fn a_batch_queues_for_its_estimated_size_first_and_for_its_worst_case_second() {
+    let (pool, reserved) = pool();
+    let (_steady, sending) = (pending(&pool, 20 * MIB), pending(&pool, 44 * MIB));
+    let memory = ReplyMemory::new(&pool);
+    memory.reserve_for_batch(TableId(1), 100, 16 * MIB).unwrap();
+    let got = stator_partition::items::Got { item: Some(vec![0; 40_000].into()), read_bytes: 0 };
+    assert_eq!(memory.admit_to_batch(TableId(1), Ok(Reply::Got(got)), 16 * MIB), Err(Refusal::Overloaded));
+    drop(sending);
+    assert!(memory.wait().now_or_never().is_some(), "the worst case would not fit");
+    memory.reserve_for_batch(TableId(1), 100, 16 * MIB).unwrap();
+    assert_eq!(reserved.get(), (20 << 20) + 8_000_000);
+    assert_eq!(memory.reserve(15 * MIB, 16 * MIB), Err(Refusal::Overloaded), "an estimate allows no overdraft");
+    assert_eq!(memory.state.lock().shortage, Some(32 * MIB));
+}
+
+#[test]
+fn a_page_that_waits_passes_queued_batches_and_uses_the_whole_pool() {
+    let (pool, _) = pool();
+    let (_steady, sending) = (pending(&pool, 56 * MIB), pending(&pool, 8 * MIB));
+    let mut batch = pin!(pool.reserve(32 * MIB));
+    let mut page = pin!(pool.reserve(PAGE_RESERVATION_BYTES));
+    assert!(batch.as_mut().now_or_never().is_none() && page.as_mut().now_or_never().is_none());
+    drop(sending);
+    assert!(batch.as_mut().now_or_never().is_none() && page.now_or_never().is_some());
 }
 
 #[test]
