@@ -145,8 +145,7 @@ impl Gateway {
         client: Arc<ClientConnection>,
         shutdown: CancellationToken,
     ) -> Result<(), String> {
-        // Replies are written whole: waiting for more would only delay them.
-        stream.set_nodelay(true).map_err(|error| error.to_string())?;
+        configure_socket(&stream).map_err(|error| error.to_string())?;
         let Some(tls) = tls else {
             let protocol = tokio::select! {
                 protocol = self.environment.timeout(self.idle_timeout(&client), first_protocol(&stream)) => protocol,
@@ -262,6 +261,22 @@ impl Gateway {
     }
 }
 
+/// Sets the options of an accepted HTTP or DAX connection.
+pub(crate) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
+    // By default Linux reports a full socket writable only after a third of its send buffer (up to 4 MiB) has drained,
+    // so a client that reads steadily would look stalled. See `TCP_NOTSENT_LOWAT` in the kernel's ip-sysctl page.
+    #[cfg(target_os = "linux")]
+    {
+        let unsent_bytes_max = crate::reply_memory::PendingReply::PROGRESS_BYTES as u32;
+        if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(unsent_bytes_max) {
+            // Some sandboxes lack the option, and the connection works without it.
+            tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
+        }
+    }
+    // Replies are written whole: waiting for more would only delay them.
+    stream.set_nodelay(true)
+}
+
 /// Which HTTP a client speaks, by its first bytes, which are left unread; `None`: it closed the connection.
 async fn first_protocol(stream: &TcpStream) -> io::Result<Option<Protocol>> {
     let (mut bytes, mut pause) = ([0; HTTP2_PREFACE_START.len()], PEEK_PAUSE);
@@ -279,5 +294,21 @@ async fn first_protocol(stream: &TcpStream) -> io::Result<Option<Protocol>> {
         }
         tokio::time::sleep(pause).await;
         pause *= 2;
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_configured_socket_limits_its_unsent_bytes() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        configure_socket(&stream).unwrap();
+        assert_eq!(socket2::SockRef::from(&stream).tcp_notsent_lowat().unwrap(), 128 << 10);
+        assert!(stream.nodelay().unwrap());
     }
 }

@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "sockets are real wherever they are served")]
 
 use super::connection::Connection;
-use crate::{authorization::Peer, gateway::Gateway, strangers::ClientConnection, tls::Tls};
+use crate::{authorization::Peer, gateway::Gateway, serve::configure_socket, strangers::ClientConnection, tls::Tls};
 use futures::FutureExt;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::{TcpListener, TcpStream};
@@ -49,8 +49,7 @@ impl Gateway {
         client: Arc<ClientConnection>,
         closing: CancellationToken,
     ) -> Result<(), String> {
-        // Replies are written whole: waiting for more would only delay them.
-        stream.set_nodelay(true).map_err(|error| error.to_string())?;
+        configure_socket(&stream).map_err(|error| error.to_string())?;
         let Some(tls) = tls else { return Box::pin(Connection::new(self, client, stream).run(closing)).await };
         let stream = tokio::select! {
             stream = self.tls_stream(&tls, stream) => stream?,
