@@ -89,7 +89,7 @@ def test_passing_faults_go_unnoticed(cluster, client, node, proxy, orders):
     check_restores(client, node, orders)
     assert all(fault.hits for fault in faults)
     files = [cluster.archive, "--s3-endpoint", proxy.endpoint, "--table", orders]
-    assert "are complete" in stator(node, "archive", "verify", *files, **CREDENTIALS)
+    assert "is complete" in stator(node, "archive", "verify", *files, **CREDENTIALS)
     assert all(is_signed(*request) for request in proxy.requests)
     with proxy.fault("refuse", path="/data/"):
         assert "Access Denied" in stator(node, "archive", "verify", *files, exits=1, **CREDENTIALS)

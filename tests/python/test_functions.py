@@ -389,7 +389,7 @@ def test_a_node_that_cannot_hold_functions_in_serves_tables_and_says_so(tmp_path
         assert (code, kind) == (400, "InvalidParameterValueException")
         assert "namespaces" in text and "--functions-sandbox best-effort" in text
         (warning,) = node.status()["warnings"]
-        assert warning in text
+        assert warning.replace("node 1", "this node", 1) in text
     finally:
         cluster.kill()
 
