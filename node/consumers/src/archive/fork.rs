@@ -56,6 +56,7 @@ async fn differs(
 
 /// Only a leader gets answers, so a log that ends before the segment does is not merely behind.
 async fn agrees(led: &Led, segment: &Segment, mut changes: &[ItemChange]) -> Result<bool, ArchiveError> {
+    let is_global = led.replica.applied(|state| state.regions().next().is_some()) == Some(true);
     let (mut after, mut bytes_max) = (segment.after, READ_BYTES_MAX);
     while after < segment.up_to {
         let read = led.ask(ReadChanges { after, bytes_max }).await?;
@@ -64,7 +65,7 @@ async fn agrees(led: &Led, segment: &Segment, mut changes: &[ItemChange]) -> Res
             continue;
         }
         match changes.split_at_checked(read.changes.len()) {
-            Some((stored, rest)) if read.up_to > after && have_same_content(stored, &read.changes) => {
+            Some((stored, rest)) if read.up_to > after && are_equal(stored, &read.changes, is_global) => {
                 (changes, after) = (rest, read.up_to);
             }
             _ => return Ok(false),
@@ -74,7 +75,10 @@ async fn agrees(led: &Led, segment: &Segment, mut changes: &[ItemChange]) -> Res
     Ok(changes.is_empty() && later.iter().all(|change| change.at_ms > segment.settled_ms))
 }
 
-/// Leaves out the times, because releases date some changes of global tables differently, and an upgrade is no fork.
-fn have_same_content(stored: &[ItemChange], logged: &[ItemChange]) -> bool {
-    stored.iter().zip(logged).all(|(one, other)| (&one.key, &one.old, &one.new) == (&other.key, &other.old, &other.new))
+/// The times of a global table's changes are not compared, because the previous release dated some of them differently.
+fn are_equal(stored: &[ItemChange], logged: &[ItemChange], is_global: bool) -> bool {
+    stored.iter().zip(logged).all(|(one, other)| {
+        (&one.key, &one.old, &one.new) == (&other.key, &other.old, &other.new)
+            && (is_global || one.at_ms == other.at_ms)
+    })
 }
