@@ -19,7 +19,7 @@ pub(super) async fn check_export(
     listed: &[Object],
 ) -> Result<Option<Manifest>, Stop> {
     let Some(folder) = export_folder(prefix) else { return Ok(None) };
-    let Some(metadata) = worker.patiently(|| read_metadata(store, folder)).await? else { return Ok(None) };
+    let Some(metadata) = read_metadata(worker, store, folder).await? else { return Ok(None) };
     let failed = |error: ManifestError| Stop::Failed(Failure::new(BAD_INPUT, &format!("The export {error}")));
     let manifest = worker.compute(move || Manifest::parse(&metadata)).await?.map_err(failed)?;
     if let Some(manifest) = &manifest {
@@ -36,21 +36,28 @@ fn export_folder(prefix: &str) -> Option<&str> {
 
 /// The metadata files that the folder has. `None`: access is denied, as under a policy that allows only `data/`.
 async fn read_metadata(
+    worker: &Worker,
     store: &dyn Objects,
     folder: &str,
-) -> Result<Option<BTreeMap<&'static str, Vec<u8>>>, ObjectError> {
+) -> Result<Option<BTreeMap<&'static str, Vec<u8>>>, Stop> {
     let mut metadata = BTreeMap::new();
     for name in METADATA_FILES {
-        match store.get(&format!("{folder}{name}"), 0..METADATA_BYTES_MAX, None).await {
+        let key = format!("{folder}{name}");
+        let read = || async {
+            match store.get(&key, 0..METADATA_BYTES_MAX, None).await {
+                answer @ (Ok(_) | Err(ObjectError::NotFound(_) | ObjectError::Denied(_))) => Ok(answer),
+                Err(error) => Err(error),
+            }
+        };
+        // Retry each file alone, because a store that often fails would hardly ever deliver all of them in a row.
+        match worker.patiently(read).await? {
             Ok(content) => drop(metadata.insert(name, content.to_vec())),
-            Err(ObjectError::NotFound(_)) => {}
-            // Every export lacks some of the checksum files, and S3 denies a missing key to a caller that may not list.
-            Err(ObjectError::Denied(_)) if !name.ends_with(".json") => {}
-            Err(ObjectError::Denied(reason)) => {
+            Err(ObjectError::Denied(reason)) if name.ends_with(".json") => {
                 tracing::warn!(folder, reason, "the import is not checked against manifests, which cannot be read");
                 return Ok(None);
             }
-            Err(error) => return Err(error),
+            // Every export lacks some of the checksum files, and S3 denies a missing key to a caller that may not list.
+            Err(_) => {}
         }
     }
     Ok(Some(metadata))
