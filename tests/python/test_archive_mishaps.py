@@ -69,7 +69,6 @@ def test_a_cluster_that_goes_back_to_older_data_restores_none_of_what_it_gave_up
     check_restores(node, client, numbered(5 + written))
 
 
-@pytest.mark.slow
 def test_a_copy_of_a_cluster_writes_and_deletes_nothing_until_the_original_stops(start, tmp_path):
     node, client = start()
     protected(node, client, tmp_path)
