@@ -99,7 +99,7 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         Mutant::StoreThroughIntent => accelerated(&["transact-append"], 15, 31),
         Mutant::KeepPages => accelerated(&["set"], 15, 1),
         // A request must be repeated after its answer was lost, which one seed in fifty or so brings about.
-        Mutant::ForgetRequestTokens => swarm(&["bank", "transact-append"], 15, 106),
+        Mutant::ForgetRequestTokens => swarm(&["bank", "transact-append"], 15, 151),
         Mutant::ReadThroughIntent => swarm(&["bank", "transact-append"], 15, 10),
         Mutant::WriteThroughIntent
         | Mutant::TransactGetThroughIntent
