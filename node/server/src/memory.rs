@@ -31,11 +31,11 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// `accelerator`: the value of `--accelerator-memory`. A node that `stores_nothing` gives the storage's share to the
-    /// accelerator.
+    /// `accelerator`: the value of `--accelerator-memory`. A node that `stores_nothing` gives the storage's share to
+    /// the accelerator.
     ///
-    /// From 512 MiB on the parts add up to at most `memory`, unless `accelerator` is too large for that. Below, some parts
-    /// keep the minimum that the largest request or reply needs.
+    /// From 512 MiB on the parts add up to at most `memory`, unless `accelerator` is too large for that. Below, some
+    /// parts keep the minimum that the largest request or reply needs.
     pub fn divide(memory: u64, accelerator: Option<u64>, stores_nothing: bool) -> MemoryBudget {
         let mut budget = MemoryBudget {
             headroom: PROGRAM_BYTES + memory / 16,

@@ -222,7 +222,8 @@ pub struct StartSettings {
     /// Where the data is kept; made if it is missing
     #[arg(long, env = "STATOR_DATA", value_name = "DIR", help_heading = "Data")]
     pub data: PathBuf,
-    /// Memory that the node may use, without its functions; a limit below 512MiB can be exceeded [default: half of the machine's]
+    /// Memory that the node may use, without its functions; a limit below 512MiB can be exceeded [default: half of the
+    /// machine's]
     #[arg(long, env = "STATOR_MEMORY", value_name = "SIZE", help_heading = "Data")]
     pub memory: Option<Size>,
     /// With less free disk space, writes but deletes are refused [default: 1GiB, or a quarter of a smaller disk]

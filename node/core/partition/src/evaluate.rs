@@ -49,8 +49,8 @@ pub struct Base<'a> {
     pub state: &'a PartitionState,
     pub overlay: &'a Overlay,
     pub rows: &'a dyn ReadRow,
-    /// Writes are refused once the partition keeps this many bytes for streams. Above zero. Only the leader checks it, so
-    /// nodes may differ.
+    /// Writes are refused once the partition keeps this many bytes for streams. Above zero. Only the leader checks it,
+    /// so nodes may differ.
     pub stream_quota_bytes: u64,
 }
 

@@ -35,7 +35,8 @@ impl ReplyBody {
         ReplyBody { pieces: pieces.collect(), pending: self.pending }
     }
 
-    /// The next piece for the connection. A large reply is handed over in short pieces, which shows the client's progress.
+    /// The next piece for the connection. A large reply is handed over in short pieces, which shows the client's
+    /// progress.
     fn next_piece(&mut self) -> Option<Bytes> {
         let mut piece = self.pieces.pop_front()?;
         let Some(pending) = &self.pending else { return Some(piece) };

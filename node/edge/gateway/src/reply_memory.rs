@@ -1,7 +1,7 @@
 //! Bounds the memory of replies, from the moment their items are read until their last byte is written.
 //!
-//! The size of a reply is not known before its items are read. So a read reserves memory as items arrive, and before the
-//! reply is built from them. If the pool has no room, the request drops its items, waits in a queue for memory, and
+//! The size of a reply is not known before its items are read. So a read reserves memory as items arrive, and before
+//! the reply is built from them. If the pool has no room, the request drops its items, waits in a queue for memory, and
 //! runs again. A small reply never touches the pool.
 //!
 //! A write or a function call cannot be repeated, so its reply may overdraw the pool. Those whose reply can be large
@@ -79,8 +79,8 @@ impl<'p> ReplyMemory<'p> {
         ReplyMemory { pool, state: Mutex::default() }
     }
 
-    /// Reserves memory for `bytes` more of items, in an operation that reads at most `bytes_max`. Only for operations that
-    /// can be repeated.
+    /// Reserves memory for `bytes` more of items, in an operation that reads at most `bytes_max`. Only for operations
+    /// that can be repeated.
     ///
     /// # Errors
     /// `Overloaded` if the pool has no room. The caller drops the items and fails; the gateway then runs it again.
@@ -177,7 +177,8 @@ impl<'p> ReplyMemory<'p> {
         self.state.lock().read_bytes
     }
 
-    /// Changes the reservation to the length of the finished reply, even if that overdraws the pool. `None`: it is small.
+    /// Changes the reservation to the length of the finished reply, even if that overdraws the pool. `None`: it is
+    /// small.
     pub fn finish(&self, length: usize) -> Option<Arc<PendingReply>> {
         let reservation = self.state.lock().reservation.take();
         (length > SMALL_BYTES_MAX).then(|| {

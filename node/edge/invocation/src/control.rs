@@ -44,7 +44,8 @@ impl Functions {
         Ok(Answer { status: reply.status, headers, body: reply.body.into() })
     }
 
-    /// Checks a token and returns the download of its zip, which starts when it is awaited. `None`: the token is not valid.
+    /// Checks a token and returns the download of its zip, which starts when it is awaited. `None`: the token is not
+    /// valid.
     pub fn fetch_code(
         &self,
         token: &str,

@@ -14,8 +14,9 @@ pub enum Durability {
 /// Settings of a node's storage.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// The storage's share of the node's memory, in bytes. A thirty-second (at most 64 MiB) keeps the latest log entries.
-    /// The rest is the block cache, which includes the write buffers (a quarter of the share, at most 512 MiB).
+    /// The storage's share of the node's memory, in bytes. A thirty-second (at most 64 MiB) keeps the latest log
+    /// entries. The rest is the block cache, which includes the write buffers (a quarter of the share, at most 512
+    /// MiB).
     pub memory_bytes: u64,
     pub durability: Durability,
     /// Size of a log segment's file, which is reserved on disk when the segment is begun. Default 64 MB.

@@ -24,8 +24,8 @@ impl Coordinator {
         self.get_within(gets, &|_| Ok(()), deadline).await
     }
 
-    /// As [`get`](Coordinator::get), within a memory limit. `reserve` is called with the bytes of each partition's items
-    /// as they arrive. If it fails, the items are dropped and its error is returned.
+    /// As [`get`](Coordinator::get), within a memory limit. `reserve` is called with the bytes of each partition's
+    /// items as they arrive. If it fails, the items are dropped and its error is returned.
     pub async fn get_within(
         &self,
         gets: Vec<PlacedGet>,

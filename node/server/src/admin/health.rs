@@ -107,7 +107,8 @@ impl ClusterHealth {
         failures.iter().map(|(reason, nodes)| format!("the archive fails on {}: {reason}", name_nodes(nodes))).collect()
     }
 
-    /// The warnings of all nodes, except for those about the archive and streams. `alive`: the nodes that answer this one.
+    /// The warnings of all nodes, except for those about the archive and streams. `alive`: the nodes that answer this
+    /// one.
     pub fn warnings(&self, alive: &BTreeSet<NodeId>) -> Vec<String> {
         let mut warnings: Vec<String> = self.reports.values().flat_map(|report| report.warnings.clone()).collect();
         let mut regions: BTreeMap<&String, (BTreeSet<NodeId>, &String)> = BTreeMap::new();
@@ -134,8 +135,8 @@ impl ClusterHealth {
         warnings
     }
 
-    /// The groups without a majority, as the nodes see them that miss the same nodes as `asked` does. Only a node with a
-    /// replica of a group knows whether a change of its members has begun.
+    /// The groups without a majority, as the nodes see them that miss the same nodes as `asked` does. Only a node with
+    /// a replica of a group knows whether a change of its members has begun.
     pub fn without_majority(&self, asked: NodeId) -> BTreeSet<u64> {
         let silent = |report: &NodeHealth| report.silent_nodes_ms.keys().copied().collect::<BTreeSet<u64>>();
         let own = self.reports.get(&asked).map(silent);

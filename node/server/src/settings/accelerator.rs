@@ -16,7 +16,8 @@ pub struct AcceleratorSettings {
     /// The same as those clients see it [default: as --accelerator; if that is 0.0.0.0, the address of --advertise]
     #[arg(long, env = "STATOR_ACCELERATOR_ADVERTISE", value_name = "IP:PORT", help_heading = "Clients")]
     pub accelerator_advertise: Option<SocketAddr>,
-    /// The part of --memory for cached items and pages [default: a sixteenth; for `stator accelerator`, all that is left]
+    /// The part of --memory for cached items and pages [default: a sixteenth; for `stator accelerator`, all that is
+    /// left]
     #[arg(long, env = "STATOR_ACCELERATOR_MEMORY", value_name = "SIZE", help_heading = "Clients")]
     pub accelerator_memory: Option<Size>,
 }

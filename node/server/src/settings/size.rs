@@ -46,7 +46,8 @@ impl fmt::Display for Size {
     }
 }
 
-/// Parses `--stream-quota`. A partition knows the size of its records only to 1 MiB, so a quota must be well above that.
+/// Parses `--stream-quota`. A partition knows the size of its records only to 1 MiB, so a quota must be well above
+/// that.
 pub fn stream_quota(text: &str) -> Result<Size, String> {
     let size: Size = text.parse()?;
     if size.0 >= 4 << 20 { Ok(size) } else { Err("the quota must be at least 4MiB".to_owned()) }

@@ -1,4 +1,5 @@
-//! The judge itself: it repeats, and it can condemn. (`make test-seeds` runs hundreds of seeds with `stator-sim` besides.)
+//! The judge itself: it repeats, and it can condemn. (`make test-seeds` runs hundreds of seeds with `stator-sim`
+//! besides.)
 
 use stator_simulation::{
     run::{RunSettings, run},
