@@ -40,7 +40,7 @@ pub(super) struct Batch {
 
 impl Batch {
     /// Why the object is corrupt, if it ends here for that reason. An object that gave no text, and that no manifest
-    /// lists, is more likely in another format than the job was told.
+    /// lists, is more likely in another format than the request specified.
     pub fn corruption(&self) -> Option<&str> {
         match &self.end {
             Some(Err(Unreadable::Damaged(reason))) if self.text_bytes > 0 || self.is_in_manifest => Some(reason),

@@ -1,4 +1,4 @@
-//! Tells a slow change of members from one that has stalled.
+//! Distinguishes a slow change of members from one that has stalled.
 
 use stator_item::ReplicaId;
 use std::{collections::BTreeMap, time::Duration};

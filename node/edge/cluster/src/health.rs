@@ -1,4 +1,4 @@
-//! Exchanges health reports between nodes, so that any node can tell the health of the whole cluster.
+//! Exchanges health reports between nodes, so that any node can report the health of the whole cluster.
 //!
 //! The server writes and reads the reports (`NodeHealth` in `proto/stator/admin.proto`). Here they are opaque bytes.
 

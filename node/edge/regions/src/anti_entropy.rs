@@ -1,7 +1,7 @@
 //! Anti-entropy: compares a global table between its regions and repairs differences (`docs/design/anti-entropy.md`).
 //!
-//! One node coordinates a pass. It asks every region the same questions, its own included. The answering side keeps
-//! no state, so any node of a region can answer, and every question may be repeated.
+//! One node coordinates a pass. It sends every region the same requests, its own included. The answering side keeps
+//! no state, so any node of a region can answer, and every request may be repeated.
 
 mod answer;
 mod compare;

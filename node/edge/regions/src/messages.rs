@@ -25,7 +25,7 @@ pub enum Message {
     CopyKeys(Vec<AccessKey>),
     /// A client's request that is signed for the receiver's region.
     Request(Box<ClientRequest>),
-    /// A question of an anti-entropy pass. Since cluster format 5.
+    /// A request of an anti-entropy pass. Since cluster format 5.
     AntiEntropy(Box<crate::anti_entropy::Request>),
     /// Asks whether the policy of the receiver's replica lets a client of the sender change or delete that replica.
     Authorize(Box<ReplicaAccess>),

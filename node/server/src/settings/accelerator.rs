@@ -22,7 +22,7 @@ pub struct AcceleratorSettings {
     pub accelerator_memory: Option<Size>,
 }
 
-/// Has the node cache items in `memory_bytes` of memory, and tell other nodes of writes.
+/// Has the node cache items in `memory_bytes` of memory, and notify other nodes of writes.
 pub fn start_cache(
     node: &Arc<Node>,
     network: Arc<dyn Network>,

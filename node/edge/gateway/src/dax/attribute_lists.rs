@@ -1,5 +1,5 @@
 //! The names that clients know by the number of a list. Clients keep these numbers for ever, and use them with every node: so the names are
-//! stored in a system table before anybody is told their number. Only an operator deletes them, all at once.
+//! stored in a system table before any client gets their number. Only an operator deletes them, all at once.
 
 mod quota;
 

@@ -1,4 +1,4 @@
-//! Answers the questions of a pass from this region's partitions.
+//! Answers the requests of a pass from this region's partitions.
 
 use super::{
     protocol::{Delivery, Question, Request, Response},
@@ -21,7 +21,7 @@ use stator_partition::{
 use std::{sync::Arc, time::Duration};
 
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// Most bytes of rows that one question reads or returns. The response then fits in a message between regions.
+/// Most bytes of rows that one request reads or returns. The response then fits in a message between regions.
 pub(super) const READ_BYTES_MAX: u64 = 3 << 20;
 /// Most partitions in one digest. They are read in turn.
 const PARTITIONS_MAX: usize = 64;

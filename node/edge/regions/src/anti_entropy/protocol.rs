@@ -1,10 +1,10 @@
-//! The questions of a pass and their responses. Regions send them since cluster format 5.
+//! The requests of a pass and their responses. Regions send them since cluster format 5.
 
 use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
 use stator_partition::regions::anti_entropy::{Digest, ReadDigest, ReadVersions, Repair, Repaired, StoredVersion};
 
-/// A question about the global table `group`. It is refused unless the receiver agrees on the other fields.
+/// A request about the global table `group`. It is refused unless the receiver agrees on the other fields.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Request {
     pub(super) group: u128,

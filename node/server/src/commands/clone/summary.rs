@@ -1,4 +1,4 @@
-//! Tells the operator how a clone differs from its original.
+//! Prints how a clone differs from its original.
 
 use crate::{identity::Membership, show};
 use stator_catalog::{Catalog, SystemTable, global_table::is_being_filled, loading::is_loading};

@@ -119,7 +119,7 @@ impl Board {
         self.events.drain(..self.events.len().saturating_sub(EVENTS_KEPT));
     }
 
-    /// Tells an event unless it would repeat the last line, as when a verdict changes back and forth unremarked.
+    /// Shows an event unless it would repeat the last line, as when a verdict changes back and forth unremarked.
     pub fn tell_unless_repeated(&mut self, event: String) {
         if self.events.back().is_none_or(|(_, last)| *last != event) {
             self.tell(event);
