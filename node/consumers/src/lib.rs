@@ -44,7 +44,7 @@ pub fn start(
     let runner = runner::Runner::new(node.clone(), registry);
     node.run("lags", runner.clone().tell_lags());
     node.run("indexes", runner.clone().run(global_indexes::GlobalIndexes::new(node, registry)));
-    node.run("regions", runner.clone().run(regions::Regions::new(node, registry)));
+    node.run("regions", runner.clone().run(regions::Regions::new(node, settings, registry)));
     node.run("archive", runner.clone().run(archive::Archiver::new(node, archive)));
     node.run("tombstones", regions::drop_tombstones(node.clone(), settings.tombstones_look_every));
     node.run("triggers", runner.run(triggers::Triggers::new(node, settings, invoker, registry)));

@@ -7,7 +7,10 @@ mod window;
 
 pub(crate) use tombstones::drop_tombstones;
 
-use crate::runner::{Consumer, Led};
+use crate::{
+    Settings,
+    runner::{Consumer, Led},
+};
 use parking_lot::Mutex;
 use prometheus_client::{
     metrics::{counter::Counter, histogram::Histogram},
@@ -23,6 +26,7 @@ use window::SendWindow;
 
 pub(crate) struct Regions {
     node: Arc<Node>,
+    batch_bytes: u64,
     /// One for each region, shared by all sessions of this node.
     windows: Mutex<BTreeMap<RegionId, Arc<SendWindow>>>,
     items_sent: Counter,
@@ -30,10 +34,11 @@ pub(crate) struct Regions {
 }
 
 impl Regions {
-    pub fn new(node: &Arc<Node>, registry: &mut Registry) -> Arc<Regions> {
+    pub fn new(node: &Arc<Node>, settings: &Settings, registry: &mut Registry) -> Arc<Regions> {
         let registry = registry.sub_registry_with_prefix("stator_regions");
         Arc::new(Regions {
             node: node.clone(),
+            batch_bytes: settings.region_batch_bytes,
             windows: Mutex::default(),
             items_sent: registry.metric("items_sent", "Items of global tables that other regions have taken"),
             replication_seconds: registry.metric_of(

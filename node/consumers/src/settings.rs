@@ -15,6 +15,8 @@ pub struct Settings {
     pub expiries_look_every: Duration,
     /// How often a node looks for tombstones of global tables that are needed no more.
     pub tombstones_look_every: Duration,
+    /// Bytes of change records, and of copied items, that are read at once for another region.
+    pub region_batch_bytes: u64,
     /// Whether a trigger may read a stream only if the stream's policy allows it for the function. `false` on nodes without authentication.
     pub policies_are_enforced: bool,
 }
@@ -27,6 +29,7 @@ impl Default for Settings {
             shard_listed_for: Duration::from_millis(STREAM_RETENTION_MS),
             expiries_look_every: Duration::from_millis(500),
             tombstones_look_every: Duration::from_secs(60),
+            region_batch_bytes: 1 << 20,
             policies_are_enforced: true,
         }
     }

@@ -72,8 +72,9 @@ impl Exports {
         let bucket = self.archive.buckets.open(&Bucket { name: bucket, owner: bucket_owner, kms })?;
         let catalog = self.node.catalog();
         let identity = catalog.identity().ok_or_else(|| Failure::Unavailable("the cluster is not made".to_owned()))?;
-        let owner = Owner::from(identity);
-        Ok(Exporter::new(self.node.environment().clone(), bucket, owner, batches(&self.node, &self.archive, export)))
+        let (owner, batches) = (Owner::from(identity), batches(&self.node, &self.archive, export));
+        let exporter = Exporter::new(self.node.environment().clone(), bucket, owner, batches);
+        Ok(exporter.with_file_bytes(self.archive.settings.export_file_bytes))
     }
 
     /// `false`: the catalog knew it, or more, already.

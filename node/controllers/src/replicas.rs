@@ -15,6 +15,7 @@ use stator_changelog::SequenceNumber;
 use stator_cluster::Node;
 use stator_environment::{InFlight, Register};
 use stator_item::{RegionId, TableId};
+use stator_mutants::Mutant;
 use stator_partition::{
     Refusal,
     regions::{RegionFeedStatus, Replicate, ShowRegionFeeds},
@@ -182,7 +183,11 @@ impl Replicas {
         if !creating.is_empty() && global.is(own, &ReplicaStatus::Active) {
             let feeds = tell_all(&self.node, table.id, &ShowRegionFeeds).await?;
             for region in creating {
-                if !all_feeds(&feeds, region, |(_, feed)| feed.is_filled) {
+                if !all_feeds(
+                    stator_mutants::first_only(&feeds, Mutant::ActivateByOnePartition),
+                    region,
+                    |(_, feed)| feed.is_filled,
+                ) {
                     filled.remove(&region);
                 } else if !filled.contains(&region) && self.prepare_activation(table, region, &global).await {
                     filled.insert(region);
@@ -258,7 +263,9 @@ impl Replicas {
         let has_it = |(place, feed): (usize, &RegionFeedStatus)| {
             feed.has(last_changes.get(place).copied().unwrap_or(feed.last_change))
         };
-        let is_delivered = global.receivers(own).all(|region| all_feeds(&feeds, region, has_it));
+        let is_delivered = global
+            .receivers(own)
+            .all(|region| all_feeds(stator_mutants::first_only(&feeds, Mutant::LeaveByOnePartition), region, has_it));
         if global.is(own, &ReplicaStatus::Disassociating) {
             let since = leaving.since;
             self.memory.lock().leaving.insert(table, Leaving { since, last_changes: Some(last_changes) });

@@ -10,6 +10,7 @@ use stator_catalog::global_table;
 use stator_cluster::Node;
 use stator_environment::InFlight;
 use stator_item::{PartitionId, TableId};
+use stator_mutants::{Mutant, is};
 use stator_partition::{PartitionState, expiry::Window};
 use stator_replica::Replica;
 use std::{
@@ -121,7 +122,8 @@ impl ExpiryLeases {
     async fn renew(self: Arc<ExpiryLeases>, table: TableId, expired: Window) {
         let shared = stator_regions::share_with_all(&self.node, table).await;
         let (catalog, ended_at) = (self.node.catalog(), self.node.environment().clock.elapsed());
-        let attempt = Attempt { ended_at, granted: shared.is_ok().then_some(expired), counted: BTreeSet::new() };
+        let granted = (shared.is_ok() || is(Mutant::ExpireWithoutLease)).then_some(expired);
+        let attempt = Attempt { ended_at, granted, counted: BTreeSet::new() };
         let mut attempts = self.attempts.lock();
         let was_paused = attempts.insert(table, attempt).is_some_and(|before| before.granted.is_none());
         attempts.retain(|table, _| catalog.regions().table(*table).is_some());

@@ -18,8 +18,6 @@ use stator_partition::{
 use stator_regions::{Answer, Message};
 use std::{sync::Arc, time::Duration};
 
-/// Bytes of change records that one command reads.
-const READ_BYTES_MAX: u64 = 1024 * 1024;
 /// Timeout for a small message, and for the largest. In between it grows by a second for each [`SLOW_LINK_BYTES`].
 const TIMEOUT_MIN: Duration = Duration::from_secs(8);
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
@@ -118,7 +116,7 @@ impl Sender<'_> {
             region: self.region,
             after: known.map(|position| position.up_to),
             copied: known.map(|position| (position.copy, position.copied.clone())),
-            bytes_max: READ_BYTES_MAX,
+            bytes_max: self.regions.batch_bytes,
         };
         let feed = self.led.ask(asked).await?;
         let RegionFeed { items, after, up_to, copy, copied, oldest_ms, more, watermark_ms } = *feed;
@@ -168,7 +166,7 @@ impl Sender<'_> {
                     Err(error) => return Err(error),
                 }
             }
-            items = busy;
+            items = if is(Mutant::DropBusyItems) { Vec::new() } else { busy };
             if !items.is_empty() {
                 self.environment().sleep(BUSY_AGAIN_AFTER).await;
             }

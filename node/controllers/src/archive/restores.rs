@@ -20,8 +20,6 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 /// Batches that are on their way at once: one is read while others are replicated.
 const BATCHES_AT_ONCE: usize = 4;
-/// How often the catalog is told how far a restore has come. So much is done again after a crash.
-const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// A restore waits for a lull between requests before each batch, but no longer than this.
 const YIELD_MAX: Duration = Duration::from_millis(20);
 const CATALOG_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -63,7 +61,7 @@ impl Restores {
         let mut saved_at = environment.clock.elapsed();
         while let Some((last, items, bytes)) = written.try_next().await? {
             (progress.after, progress.items, progress.bytes) = (last, progress.items + items, progress.bytes + bytes);
-            if environment.clock.elapsed() >= saved_at + SAVE_EVERY {
+            if environment.clock.elapsed() >= saved_at + self.0.archive.settings.checkpoint_every {
                 self.save(loader.table.id, progress).await?;
                 saved_at = environment.clock.elapsed();
             }
@@ -93,7 +91,7 @@ impl Restores {
         let first = point.part_of(&progress.after);
         for part in first..point.manifest.parts.len() {
             let after = if part == first { progress.after.clone() } else { Bytes::new() };
-            self.load(point.items(part, after, archive.settings.fold_bytes_max), &loader, &mut progress).await?;
+            self.load(point.items(part, after, &archive.settings), &loader, &mut progress).await?;
         }
         let items = loader.seal().await?;
         if items != progress.items {

@@ -13,9 +13,6 @@ use stator_environment::{Environment, ObjectError, Objects};
 use stator_export::{Encoder, FileError, FileWriter, ItemChange, Stretch, has_same_items, manifest, md5};
 use std::sync::Arc;
 
-/// Bytes of stored items that go into one data file. It must stay the same while an export runs, or that fails.
-const STRETCH_BYTES: usize = 32 << 20;
-
 /// Entries of one partition in the order of their keys.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Batch {
@@ -76,7 +73,13 @@ impl Exporter {
     /// `batches`: from where the export stands.
     pub fn new(environment: Environment, bucket: Arc<dyn Objects>, owner: Owner, batches: Batches) -> Exporter {
         let (entries, next) = (Vec::new().into_iter(), Next::Batch);
-        Exporter { environment, bucket, owner, stretch_bytes: STRETCH_BYTES, batches, entries, next }
+        let stretch_bytes = stator_backups::Settings::default().export_file_bytes;
+        Exporter { environment, bucket, owner, stretch_bytes, batches, entries, next }
+    }
+
+    /// Sets the bytes of stored items in one data file. Every attempt at an export must use the same size.
+    pub fn with_file_bytes(self, bytes: usize) -> Exporter {
+        Exporter { stretch_bytes: bytes, ..self }
     }
 
     /// Writes the next data file, by `encoder`, or the manifests. The export must have taken note of the step before.

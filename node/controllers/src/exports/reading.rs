@@ -11,6 +11,7 @@ use stator_catalog::{
 };
 use stator_cluster::Node;
 use stator_item::TableId;
+use stator_mutants::{Mutant, is};
 use std::{sync::Arc, time::Duration};
 
 /// An export waits for a lull between requests before each batch, but no longer than this.
@@ -27,7 +28,7 @@ pub fn batches(node: &Arc<Node>, archive: &Arc<Archive>, export: &Export) -> Bat
         after_ms: export.request.incremental.map(|incremental| incremental.from_ms.saturating_sub(1)),
         points: Vec::new(),
         part: usize::try_from(position.partition).unwrap_or(usize::MAX),
-        after: position.after.clone().unwrap_or_default().into(),
+        after: position.after.clone().filter(|_| !is(Mutant::ResumeExportAtPartition)).unwrap_or_default().into(),
         entries: None,
     };
     let batches = stream::try_unfold(Some(reading), |reading| async move {
@@ -69,10 +70,10 @@ impl Reading {
             self.points.push(self.archive.point((self.table, *chain), *at_ms).await?);
         }
         let first = self.points.first().ok_or_else(|| ArchiveError::Lost("the export names no chain".to_owned()))?;
-        let (after, fold_bytes_max) = (std::mem::take(&mut self.after), self.archive.settings.fold_bytes_max);
+        let (after, settings) = (std::mem::take(&mut self.after), &self.archive.settings);
         let entries = self.entries.get_or_insert_with(|| match self.after_ms {
-            None => Entries::All(Box::new(first.items(self.part, after, fold_bytes_max))),
-            Some(ms) => Entries::Changed(ChangedItems::new(&self.points, ms, (self.part, after), fold_bytes_max)),
+            None => Entries::All(Box::new(first.items(self.part, after, settings))),
+            Some(ms) => Entries::Changed(ChangedItems::new(&self.points, ms, (self.part, after), settings)),
         });
         self.node.requests().idle(self.node.environment(), YIELD_MAX).await;
         let entry = |Row { key, item }| ItemChange { key, at_ms: first.at_ms, old: None, new: Some(item) };

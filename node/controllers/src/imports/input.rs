@@ -12,17 +12,15 @@ use stator_catalog::{
 };
 use stator_environment::{Bucket, Object, Objects};
 use stator_import::{Compression, Csv, Format, Next, Reader, Unreadable, manifest::Manifest};
+use stator_mutants::{Mutant, is};
 use stator_partition::items::{Put, check_index_keys};
-use std::{future, sync::Arc, time::Duration};
+use std::{future, sync::Arc};
 use xxhash_rust::xxh3::Xxh3;
 
 /// Most objects of one job, DynamoDB's quota.
 const OBJECTS_MAX: usize = 50_000;
 /// What one request reads of an object.
 const CHUNK_BYTES: u64 = 4 << 20;
-/// A batch ends at so many bytes of items, or of text.
-const BATCH_BYTES: usize = 2 << 20;
-const CHECKPOINT_EVERY: Duration = Duration::from_secs(1);
 
 /// Records of one object that follow each other.
 pub(super) struct Batch {
@@ -117,7 +115,7 @@ impl Input {
             listed,
             manifest,
             place: progress.objects.len(),
-            skipped: progress.records,
+            skipped: progress.records + u64::from(progress.records > 0 && is(Mutant::ResumeImportLate)),
             reader: None,
         })
     }
@@ -136,7 +134,8 @@ impl Input {
     }
 
     async fn pump<S: Sink>(&mut self, worker: &Worker, sink: &mut S, progress: &mut Progress) -> Result<(), Stop> {
-        let mut due = worker.now() + CHECKPOINT_EVERY;
+        let checkpoint_every = worker.shared.archive.settings.checkpoint_every;
+        let mut due = worker.now() + checkpoint_every;
         let mut next = self.next::<S>(worker).await;
         while let Some(batch) = next? {
             worker.check()?;
@@ -145,7 +144,7 @@ impl Input {
             count(worker, &batch, refused?, progress);
             if sink.is_full() || worker.now() >= due {
                 checkpoint(worker, sink, progress).await?;
-                due = worker.now() + CHECKPOINT_EVERY;
+                due = worker.now() + checkpoint_every;
             }
         }
         Ok(())
@@ -162,12 +161,14 @@ impl Input {
         });
         let (key, is_in_manifest) = (object.key.clone(), md5.is_some());
         let mut batch = Batch { key, puts: Vec::new(), end: None, is_in_manifest, stored_bytes: 0, text_bytes: 0 };
+        // Text is about twice as large as the items in it.
+        let limits = (S::RECORDS_MAX, 2 * worker.shared.archive.settings.batch_bytes);
         loop {
             let table = table.clone();
             let needs_chunk;
             (reader, batch, needs_chunk) = worker
                 .compute(move || {
-                    let needs_chunk = fill(&mut batch, &mut reader, &table, S::RECORDS_MAX);
+                    let needs_chunk = fill(&mut batch, &mut reader, &table, limits);
                     (reader, batch, needs_chunk)
                 })
                 .await?;
@@ -247,11 +248,16 @@ async fn chunk(worker: &Worker, store: &dyn Objects, object: &Object, from: u64)
     Ok(chunk)
 }
 
-/// Adds records until the batch is full or the object ends. `true`: the reader needs a chunk first.
-fn fill(batch: &mut Batch, reader: &mut Reader, table: &TableDescription, records_max: usize) -> bool {
-    let (text_max, mut bytes) = (reader.text_bytes() + BATCH_BYTES as u64, 0);
-    while batch.end.is_none() && batch.puts.len() < records_max && bytes < BATCH_BYTES && reader.text_bytes() < text_max
-    {
+/// Adds records until the object ends, or the batch has `records_max` records or `bytes_max` bytes of items or of text.
+/// `true`: the reader needs a chunk first.
+fn fill(
+    batch: &mut Batch,
+    reader: &mut Reader,
+    table: &TableDescription,
+    (records_max, bytes_max): (usize, usize),
+) -> bool {
+    let (text_max, mut bytes) = (reader.text_bytes() + bytes_max as u64, 0);
+    while batch.end.is_none() && batch.puts.len() < records_max && bytes < bytes_max && reader.text_bytes() < text_max {
         match reader.read() {
             Next::Entry(entry) => {
                 let put = entry.record.and_then(|record| {

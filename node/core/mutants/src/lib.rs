@@ -225,6 +225,43 @@ mutants! {
     EndBeforeRestore = "end-before-restore",
     /// A node that goes on with a restore after its end takes the deletion of the backup for damage of the chain.
     BreakForDeletedBackup = "break-for-deleted-backup",
+    /// A new replica becomes ACTIVE when the first partition has sent its items.
+    ActivateByOnePartition = "activate-by-one-partition",
+    /// A replica leaves when the other regions have the writes of its first partition.
+    LeaveByOnePartition = "leave-by-one-partition",
+    /// A restore or export begins when the first partition has stored its changes.
+    RestoreByOnePartition = "restore-by-one-partition",
+    /// A restored table becomes ACTIVE when the global indexes have the items of its first partition.
+    SealByOnePartition = "seal-by-one-partition",
+    /// A restore or export that was interrupted in the middle of a file resumes at the next file.
+    ResumeAtNextFile = "resume-at-next-file",
+    /// An interrupted export resumes at the beginning of its partition.
+    ResumeExportAtPartition = "resume-export-at-partition",
+    /// An import that was interrupted in the middle of a file skips one record.
+    ResumeImportLate = "resume-import-late",
+    /// A page of a copy for another region skips the remaining items of the previous page's last partition key.
+    ResumeCopyAtNextToken = "resume-copy-at-next-token",
+    /// Items that another region refuses because of a transaction are not sent again.
+    DropBusyItems = "drop-busy-items",
+    /// A region reports refused items by their positions in one partition's command, not in the message.
+    MisnumberBusyItems = "misnumber-busy-items",
+    /// The items of a restore or import that an overloaded partition refuses count as written.
+    DropRefusedFill = "drop-refused-fill",
+    /// A cached read takes the result of a load that began before it.
+    ShareOutdatedLoad = "share-outdated-load",
+    /// An item that was cached under one promise is served under a stricter one.
+    KeepAcrossLevels = "keep-across-levels",
+    /// Under the promise `dax`, a write invalidates its item without waiting for a load that is in flight.
+    InvalidateDuringLoad = "invalidate-during-load",
+    /// A region expires items although another region has not confirmed that time to live is still enabled.
+    ExpireWithoutLease = "expire-without-lease",
+    /// A table is restored to a time at which its timestamps were ahead of the clock.
+    IgnoreClockSkew = "ignore-clock-skew",
+}
+
+/// The answers of all partitions, or only the first if `mutant` is active.
+pub fn first_only<T>(answers: &[T], mutant: Mutant) -> &[T] {
+    if is(mutant) { &answers[..answers.len().min(1)] } else { answers }
 }
 
 /// Whether the mistake is to be made here and now.

@@ -133,7 +133,7 @@ impl Accelerator {
             Box::pin(async move { accelerator.load(read, &key, &partition, deadline).await })
         });
         let loaded = load.await;
-        if was_under_way {
+        if was_under_way && !stator_mutants::is(Mutant::ShareOutdatedLoad) {
             self.metrics.joined.inc();
             // It may have been read before a write that was acknowledged when this request came. Memory has forgotten it then.
             return match self.kept(&key, &read) {
@@ -152,7 +152,8 @@ impl Accelerator {
     fn kept(&self, key: &[u8], read: &Read) -> Option<Reply> {
         let kept = self.cache.get(key)?;
         // Under another promise it may be older than this one allows.
-        if kept.watch.holds != read.holds() || !kept.watch.is_lent(self.node.environment().clock.elapsed()) {
+        let is_same_promise = kept.watch.holds == read.holds() || stator_mutants::is(Mutant::KeepAcrossLevels);
+        if !is_same_promise || !kept.watch.is_lent(self.node.environment().clock.elapsed()) {
             return None;
         }
         match (&kept.held, &read.command) {
@@ -227,7 +228,9 @@ impl Accelerator {
         for item in written {
             let row_key = key::row_key(table, IndexNumber::ITEMS, item);
             // A read that began before the write keeps the former item yet.
-            self.loads.ended(&LoadKey::of_item(Promise::Dax, &row_key)).await;
+            if !stator_mutants::is(Mutant::InvalidateDuringLoad) {
+                self.loads.ended(&LoadKey::of_item(Promise::Dax, &row_key)).await;
+            }
             self.cache.remove(&row_key);
         }
     }

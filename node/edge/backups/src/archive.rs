@@ -11,6 +11,7 @@ use stator_catalog::{
 use stator_cluster::{Deadline, Door, Node, Tables};
 use stator_environment::{Buckets, Environment, ObjectError, Objects};
 use stator_item::TableId;
+use stator_mutants::{Mutant, first_only};
 use stator_partition::{
     Ask,
     archive::{ChainCursor, Cut, ShowArchive},
@@ -172,7 +173,7 @@ impl Archive {
             let cursors: Option<Vec<_>> = statuses.into_iter().map(|mut status| status.chains.remove(&chain)).collect();
             let cursors = cursors.ok_or(ArchiveError::NotYet("the chain has just ended"))?;
             let is_stored = |cursor: &ChainCursor| cursor.copied_at().is_some() && cursor.log.settled_ms >= at_ms;
-            Ok(cursors.iter().all(is_stored).then_some(cursors))
+            Ok(first_only(&cursors, Mutant::RestoreByOnePartition).iter().all(is_stored).then_some(cursors))
         };
         self.wait_for("the table's items and changes are being stored", look).await
     }

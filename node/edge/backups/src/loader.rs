@@ -6,6 +6,7 @@ use futures::future::try_join_all;
 use stator_catalog::TableDescription;
 use stator_cluster::Consistency;
 use stator_item::{Key, Token};
+use stator_mutants::{Mutant, first_only, is};
 use stator_partition::{
     Refusal,
     archive::{FILL_BYTES_MAX, FILL_ITEMS_MAX, Fill, Seal, ShowArchive},
@@ -61,6 +62,7 @@ impl Loader {
         let (archive, place) = (&self.archive, (self.table.id, token));
         let attempt = || async move {
             match archive.door.ask(place, fill.clone(), Consistency::Strong, archive.deadline()).await {
+                Err(Refusal::Overloaded) if is(Mutant::DropRefusedFill) => Ok(Some(())),
                 Err(Refusal::ChangeLogFull | Refusal::Overloaded) => Ok(None),
                 outcome => Ok(Some(outcome?)),
             }
@@ -73,7 +75,8 @@ impl Loader {
         self.archive.ask_all(self.table.id, &Seal).await?;
         let look = || async move {
             let statuses = self.archive.ask_all(self.table.id, &ShowArchive).await?;
-            let is_whole = statuses.iter().all(|status| status.are_indexes_whole);
+            let is_whole =
+                first_only(&statuses, Mutant::SealByOnePartition).iter().all(|status| status.are_indexes_whole);
             Ok(is_whole.then(|| statuses.iter().map(|status| status.items).sum()))
         };
         self.archive.wait_for("the table's indexes are being filled", look).await

@@ -1,12 +1,10 @@
 //! A table's items at a moment, and what changed between two, read from files. Memory: one file, and the fold's bound.
 
-use crate::{ArchiveError, Store, store::ChainKey};
+use crate::{ArchiveError, Settings, Store, store::ChainKey};
 use bytes::Bytes;
 use stator_archive::{Fold, Folding, ItemChange, Manifest, Merge, Part, Row, Step, decode_changes, decode_rows};
+use stator_mutants::{Mutant, is};
 use std::{collections::BTreeMap, sync::Arc};
-
-/// Bytes of the items that are given at once.
-const BATCH_BYTES: usize = 1 << 20;
 
 /// A moment of a table, with the files that have it.
 #[derive(Clone)]
@@ -35,9 +33,10 @@ impl Point {
     }
 
     /// The items of a part behind a key, in the order of their keys. An empty key is before all.
-    pub fn items(&self, part: usize, after: Bytes, fold_bytes_max: usize) -> Items {
-        let next_file = after.is_empty().then_some(0);
-        Items { point: self.clone(), part, merge: Merge::new(after.clone()), after, next_file, fold_bytes_max }
+    pub fn items(&self, part: usize, after: Bytes, settings: &Settings) -> Items {
+        let (merge, next_file) = (Merge::new(after.clone()), after.is_empty().then_some(0));
+        let Settings { fold_bytes_max, batch_bytes, .. } = *settings;
+        Items { point: self.clone(), part, merge, after, next_file, fold_bytes_max, batch_bytes }
     }
 
     /// Removes the keys of items that have a change later than `after_ms`. Reads only as many segments as that takes.
@@ -97,13 +96,14 @@ pub struct Items {
     /// `None`: the file of that key is still to be found.
     next_file: Option<usize>,
     fold_bytes_max: usize,
+    batch_bytes: usize,
 }
 
 impl Items {
-    /// About a megabyte of them, at least one; `None` at the end. After an error the reading is begun anew, behind the last key.
+    /// One batch of them, at least one; `None` at the end. After an error the reading is begun anew, behind the last key.
     pub async fn next(&mut self) -> Result<Option<Vec<Row>>, ArchiveError> {
         loop {
-            match self.merge.next(BATCH_BYTES) {
+            match self.merge.next(self.batch_bytes) {
                 Step::Rows(rows) => return Ok(Some(rows)),
                 Step::Done => return Ok(None),
                 Step::NeedsRows => {
@@ -131,7 +131,7 @@ impl Items {
             let rows = self.point.rows(part, middle).await?.unwrap_or_default();
             if rows.first().is_some_and(|first| first.key <= self.after) { low = middle } else { high = middle }
         }
-        Ok(low)
+        Ok(if is(Mutant::ResumeAtNextFile) { high } else { low })
     }
 }
 
@@ -143,20 +143,22 @@ pub struct ChangedItems {
     after: Bytes,
     fold: Option<Fold>,
     fold_bytes_max: usize,
+    batch_bytes: usize,
 }
 
 impl ChangedItems {
     /// The changes behind `after_ms` and up to the last point, of items behind the key `after`. Each point has those behind the one before.
-    pub fn new(points: &[Point], after_ms: u64, (part, after): (usize, Bytes), fold_bytes_max: usize) -> ChangedItems {
+    pub fn new(points: &[Point], after_ms: u64, (part, after): (usize, Bytes), settings: &Settings) -> ChangedItems {
+        let Settings { fold_bytes_max, batch_bytes, .. } = *settings;
         let begins = std::iter::once(after_ms).chain(points.iter().map(|point| point.at_ms));
         let chains = points.iter().zip(begins).map(|(point, ms)| (point.clone(), Folding::Between(ms, point.at_ms)));
-        ChangedItems { chains: chains.collect(), part, after, fold: None, fold_bytes_max }
+        ChangedItems { chains: chains.collect(), part, after, fold: None, fold_bytes_max, batch_bytes }
     }
 
-    /// About a megabyte of them in the order of their keys, at least one; `None` at the end. Items that are as they were are left out.
+    /// One batch of them in the order of their keys, at least one; `None` at the end. Items that are as they were are left out.
     pub async fn next(&mut self) -> Result<Option<Vec<ItemChange>>, ArchiveError> {
         let (mut given, mut bytes) = (Vec::new(), 0);
-        while bytes < BATCH_BYTES {
+        while bytes < self.batch_bytes {
             let mut fold = match self.fold.take() {
                 Some(fold) if fold.first_key().is_some() || fold.end().is_none() => fold,
                 Some(_) | None => self.fold_next().await?,

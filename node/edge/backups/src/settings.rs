@@ -10,6 +10,12 @@ pub struct Settings {
     pub file_bytes: u64,
     /// Memory for the changes of one partition while it is read. If they need more, its segments are read several times.
     pub fold_bytes_max: usize,
+    /// Bytes of items that a restore, export or import reads at once. A batch has at least one item.
+    pub batch_bytes: usize,
+    /// How often a restore or import saves its progress in the catalog. The work since then is repeated after a crash.
+    pub checkpoint_every: Duration,
+    /// Bytes of stored items in one data file of an export. If it changes while an export runs, that export fails.
+    pub export_file_bytes: usize,
     /// A partition keeps so many bytes of changes that a chain has not stored. Beyond that the chain breaks, and writes go on.
     pub unstored_bytes_max: u64,
     /// Point-in-time recovery begins a new chain when a table's segments are larger than its items, and one
@@ -35,6 +41,9 @@ impl Default for Settings {
             interval: Duration::from_secs(60),
             file_bytes: 8 << 20,
             fold_bytes_max: 64 << 20,
+            batch_bytes: 1 << 20,
+            checkpoint_every: Duration::from_secs(1),
+            export_file_bytes: 32 << 20,
             unstored_bytes_max: 1 << 30,
             chain_bytes_least: 64 << 20,
             chain_age_least: Duration::from_secs(3_600),

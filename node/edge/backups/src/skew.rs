@@ -9,6 +9,7 @@ use stator_catalog::archive::{
     ArchiveChange, Chain, ClockChange, SKEW_TOLERANCE_MS, Skew, chain_begun_by, is_new_skew,
 };
 use stator_item::{PartitionId, TableId};
+use stator_mutants::{Mutant, is};
 use stator_partition::archive::Cut;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ impl ClockSkews<'_> {
     /// Records a skew in the catalog if the partition's latest timestamp, in milliseconds since 1970, shows a new one.
     pub async fn record(self, table: TableId, partition: PartitionId, timestamp_ms: u64) -> Result<(), ArchiveError> {
         let (catalog, now_ms) = (self.0.tables.catalog(), self.0.environment.clock.wall_ms());
-        if !is_new_skew(&catalog, table, timestamp_ms, now_ms) {
+        if !is_new_skew(&catalog, table, timestamp_ms, now_ms) || is(Mutant::IgnoreClockSkew) {
             return Ok(());
         }
         let from_ms = match chain_begun_by(&catalog, table, now_ms) {

@@ -50,3 +50,4 @@ pub use groups::Groups;
 pub use settings::Settings;
 pub use state_machine::{Applied, Committed, LogPosition, SnapshotSink, SnapshotSource, StateMachine};
 pub use status::{Activity, CLOCK_RATIO, Failure, LENT_FOR, Leadership, Lease, Members, Status};
+pub use wire::append_receiver;

@@ -8,6 +8,7 @@ use crate::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use stator_format::{FormatError, Record, first_version};
+use stator_item::ReplicaId;
 
 first_version!(
     1,
@@ -144,6 +145,13 @@ pub(crate) fn encode_append(request: &impl Record, entries: &[Entry]) -> Bytes {
 pub(crate) fn decode_request(message: &Bytes) -> Result<(Request, Bytes), FormatError> {
     let (request, rest) = stator_format::take(message)?;
     Ok((request, message.slice_ref(rest)))
+}
+
+/// The replica for which a message of [`Service::Raft`](stator_environment::Service) has log entries. `None` for other
+/// messages. The simulation uses it to slow down single partitions.
+pub fn append_receiver(message: &Bytes) -> Option<ReplicaId> {
+    let (request, _) = decode_request(message).ok()?;
+    matches!(request.body, RequestBody::Append { entries_count: 1.., .. }).then_some(ReplicaId(request.to))
 }
 
 /// Decodes `count` entries after `previous`. Their payloads are slices of the message.

@@ -130,6 +130,9 @@ impl RegionService {
                 Conflict { table: table.id, key: item.key.clone(), lost, standing, lost_item: item.item.clone() };
             self.conflicts.note(&table.name, conflict, self.node.environment().clock.wall_ms());
         }
+        if stator_mutants::is(Mutant::MisnumberBusyItems) {
+            return Ok(busy);
+        }
         Ok(busy.into_iter().filter_map(|place| part.places.get(place as usize).copied()).collect())
     }
 }

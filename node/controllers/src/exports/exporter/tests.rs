@@ -43,7 +43,7 @@ fn exporter(bucket: &Arc<MemoryObjects>, export: &Export, batch_items: usize) ->
     let owner = Owner { region: "here".into(), account_id: "0".into() };
     let batches = futures::stream::iter(batches).map(Ok).boxed();
     let stretch_bytes = 3 * (2 + entry(0, 0).new.unwrap().len());
-    Exporter { stretch_bytes, ..Exporter::new(Environment::system(), bucket.clone(), owner, batches) }
+    Exporter::new(Environment::system(), bucket.clone(), owner, batches).with_file_bytes(stretch_bytes)
 }
 
 async fn step(exporter: &mut Exporter, export: &Arc<Export>) -> Result<ExportProgress, Failure> {

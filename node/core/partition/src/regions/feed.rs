@@ -20,10 +20,11 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::TableDescription;
 use stator_changelog::{ChangeRecord, ChangedBy, SequenceNumber};
 use stator_item::{IndexNumber, Key, RegionId, Timestamp, key, row};
+use stator_mutants::{Mutant, is};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-/// Stored bytes of items in one page of a copy.
-const PAGE_BYTES_MAX: usize = 256 * 1024;
+/// Stored bytes of items in one page of a copy, unless the request allows fewer.
+const PAGE_BYTES_MAX: u64 = 256 * 1024;
 
 /// What a region is to be sent next: behind `after` or, without one, behind its cursor.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -89,7 +90,7 @@ fn read(
         _ => sent.copied.clone(),
     };
     let copied = match copied {
-        Backfill::UpTo(behind) => copy((own, sent), table, &behind, state, rows, &mut items)?,
+        Backfill::UpTo(behind) => copy((own, sent), table, (&behind, asked.bytes_max), state, rows, &mut items)?,
         Backfill::Done => Backfill::Done,
     };
     let more = up_to < state.progress.last_change || copied != Backfill::Done;
@@ -160,7 +161,7 @@ fn current_version(
 fn copy(
     (own, sent): (RegionId, &SentTo),
     table: &TableDescription,
-    behind: &Bytes,
+    (behind, bytes_max): (&Bytes, u64),
     state: &ReadState,
     rows: &dyn ReadRows,
     items: &mut Vec<ItemVersion>,
@@ -174,6 +175,10 @@ fn copy(
         }
         if behind[..] >= bounds.0[..] {
             bounds.0 = key::successor(behind);
+            if is(Mutant::ResumeCopyAtNextToken) {
+                bounds.0.truncate(key::TOKEN_PREFIX_BYTES);
+                bounds.0.extend([u8::MAX; 8]);
+            }
         }
         visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
             let item = item_of_row(own, table, row_key, stored)?;
@@ -184,8 +189,8 @@ fn copy(
             if sent.copied_from_ms == 0 || is_sent_here {
                 items.push(item);
             }
-            bytes += row_key.len() + stored.len();
-            if bytes >= PAGE_BYTES_MAX {
+            bytes += (row_key.len() + stored.len()) as u64;
+            if bytes >= bytes_max.min(PAGE_BYTES_MAX) {
                 full_at = Some(Bytes::copy_from_slice(row_key));
                 return Ok(ControlFlow::Break(()));
             }
