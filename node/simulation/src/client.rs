@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
 /// How long a client waits for an answer: a little longer than a node tries.
-const CLIENT_WAIT: Duration = Duration::from_secs(5);
+pub(crate) const CLIENT_WAIT: Duration = Duration::from_secs(5);
 /// How long a node tries.
 pub const NODE_WAIT: Duration = Duration::from_secs(4);
 /// Looks at something that has to come about, and the time between two.
@@ -113,7 +113,7 @@ pub(crate) fn begin(cluster: &Cluster, through: NodeId, operation: Api, body: &J
     Some(spawn_request(&environment, gateway, operation, Bytes::from(body.to_string())))
 }
 
-fn spawn_request(environment: &Environment, gateway: Arc<Gateway>, operation: Api, body: Bytes) -> Begun {
+pub(crate) fn spawn_request(environment: &Environment, gateway: Arc<Gateway>, operation: Api, body: Bytes) -> Begun {
     let (sender, receiver) = oneshot::channel();
     let answering = async move {
         // Whoever asked may have given up.

@@ -20,6 +20,8 @@ pub fn right_wall_ms(since_start: Duration) -> u64 {
 pub struct SimulatedClock {
     pace: Mutex<Pace>,
     wall_offset_ms: Mutex<i64>,
+    /// An error that the clock shares with the others of its cluster.
+    shift_ms: Mutex<i64>,
 }
 
 /// What a clock showed at a moment, and how fast it ticks since.
@@ -41,7 +43,8 @@ impl SimulatedClock {
     /// One that is right now, so long after the world's start.
     pub fn new(since_start: Duration, rate: f64) -> SimulatedClock {
         let shown = ELAPSED_AT_START + since_start;
-        SimulatedClock { pace: Mutex::new(Pace { at: Instant::now(), shown, rate }), wall_offset_ms: Mutex::new(0) }
+        let pace = Mutex::new(Pace { at: Instant::now(), shown, rate });
+        SimulatedClock { pace, wall_offset_ms: Mutex::new(0), shift_ms: Mutex::new(0) }
     }
 
     /// From now on it ticks so fast. Sleeps that have begun end when the former speed has it.
@@ -55,6 +58,11 @@ impl SimulatedClock {
         *self.wall_offset_ms.lock() += by_ms;
     }
 
+    /// Replaces the shared error.
+    pub fn shift(&self, by_ms: i64) {
+        *self.shift_ms.lock() = by_ms;
+    }
+
     /// Undoes all jumps.
     pub fn set_right(&self) {
         *self.wall_offset_ms.lock() = 0;
@@ -64,7 +72,7 @@ impl SimulatedClock {
 impl Clock for SimulatedClock {
     fn wall_ms(&self) -> u64 {
         let elapsed_ms = self.elapsed().as_millis() as u64;
-        (WALL_MS_AT_START + elapsed_ms).saturating_add_signed(*self.wall_offset_ms.lock())
+        (WALL_MS_AT_START + elapsed_ms).saturating_add_signed(*self.wall_offset_ms.lock() + *self.shift_ms.lock())
     }
 
     fn elapsed(&self) -> Duration {

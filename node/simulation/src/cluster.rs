@@ -357,6 +357,11 @@ impl Cluster {
         }
     }
 
+    /// Makes all wall clocks wrong by the same amount, in addition to their own jumps. 0 corrects them.
+    pub fn shift_all_clocks(&self, by_ms: i64) {
+        self.machines.lock().values().for_each(|machine| machine.clock.shift(by_ms));
+    }
+
     /// Sets all wall clocks right.
     pub fn set_clocks_right(&self) {
         self.machines.lock().values().for_each(|machine| machine.clock.set_right());

@@ -2,7 +2,7 @@
 
 use crate::{cluster::Cluster, disk::HANGS, network::Weather, stores::Trouble, world::Dice};
 use stator_environment::DiskError;
-use stator_item::NodeId;
+use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::{fmt, sync::Arc, time::Duration};
 
 /// Nodes of a cluster at most.
@@ -41,6 +41,10 @@ pub enum Fault {
     Jump(u64, i64),
     /// The second node's wall clock jumps by a month, back or ahead. Always the same node's, as most clocks have to be about right.
     WrongMonth(bool),
+    /// The wall clocks of all nodes jump by so many milliseconds, and are corrected when the fault ends.
+    AllClocks(i64),
+    /// Every third partition, counted from this number, replicates its log with this delay.
+    SlowPartitions(u64, Duration),
     /// Many messages are lost, doubled, or held up until the storm is over; all are late, and overtake one another.
     Storm,
     Delay,
@@ -94,6 +98,9 @@ pub enum Kind {
     Remove,
     /// Not among the kinds that a seed chooses from: only runs with backups have it.
     Store,
+    /// These two are added to the faults that a seed has chosen.
+    AllClocks,
+    SlowPartitions,
 }
 
 /// The more often, the likelier: those that depose leaders come first.
@@ -155,6 +162,13 @@ fn fault(kind: Kind, all: &[Kind], dice: &mut Dice) -> Fault {
         Kind::Delay => Fault::Delay,
         Kind::Join => Fault::Join,
         Kind::Remove => Fault::Remove(one),
+        Kind::AllClocks => {
+            let by_ms = [-3_600_000, -20_000, 8_000, 20_000, 120_000, 6 * 3_600_000];
+            Fault::AllClocks(by_ms[one as usize % by_ms.len()])
+        }
+        Kind::SlowPartitions => {
+            Fault::SlowPartitions(one % 3, dice.between(Duration::from_millis(200), Duration::from_millis(1_200)))
+        }
         Kind::Store => Fault::Store(Trouble::ALL[other as usize % Trouble::ALL.len()], dice.chance(300).then_some(one)),
     }
 }
@@ -184,16 +198,16 @@ pub fn plan(dice: &mut Dice, torment: Duration, only: &[Kind]) -> Vec<Planned> {
     planned
 }
 
-/// Has the object store fail in place of some faults, and beside others.
-pub fn with_store_faults(dice: &mut Dice, faults: Vec<Planned>) -> Vec<Planned> {
+/// Has a fault of this kind happen in place of some faults, and beside others.
+pub fn with_kind(kind: Kind, dice: &mut Dice, faults: Vec<Planned>) -> Vec<Planned> {
     let mut all = Vec::new();
     for planned in faults {
-        let store = Planned { fault: fault(Kind::Store, &[], dice), ..planned };
+        let added = Planned { fault: fault(kind, &[], dice), ..planned };
         match dice.below(5) {
-            0 => all.push(store),
+            0 => all.push(added),
             1 => {
                 let after = dice.between(Duration::ZERO, Duration::from_secs(1));
-                all.extend([Planned { overlaps: true, ..store }, Planned { after, ..planned }]);
+                all.extend([Planned { overlaps: true, ..added }, Planned { after, ..planned }]);
             }
             _ => all.push(planned),
         }
@@ -243,6 +257,8 @@ impl Fault {
             }
             Fault::Jump(number, by_ms) => cluster.jump(choose(number), by_ms),
             Fault::WrongMonth(is_ahead) => cluster.jump(NodeId(2), if is_ahead { MONTH_MS } else { -MONTH_MS }),
+            Fault::AllClocks(by_ms) => cluster.shift_all_clocks(by_ms),
+            Fault::SlowPartitions(first, delay) => slow_down(cluster, first, delay),
             Fault::Storm => cluster.wires.set_weather(Weather {
                 loss_per_mille: 200,
                 duplicate_per_mille: 100,
@@ -269,6 +285,16 @@ impl Fault {
     }
 }
 
+/// Also slows down partitions that are created later, such as those of a restored table.
+fn slow_down(cluster: &Arc<Cluster>, first: u64, delay: Duration) {
+    let weak = Arc::downgrade(cluster);
+    cluster.wires.delay_appends(Arc::new(move |replica: ReplicaId| {
+        let catalog = weak.upgrade()?.newest_catalog()?;
+        let mut slow = catalog.partitions().filter(|slow| slow.id != PartitionId::CATALOG && slow.id.0 % 3 == first);
+        slow.any(|slow| slow.members.iter().any(|member| member.replica == replica)).then_some(delay)
+    }));
+}
+
 async fn join(cluster: &Arc<Cluster>) {
     let joined = tokio::time::timeout(Duration::from_secs(10), cluster.add(1.0)).await;
     cluster.world.note(|| format!("a node joins: {joined:?}"));
@@ -277,6 +303,7 @@ async fn join(cluster: &Arc<Cluster>) {
 /// Undoes every fault. Nodes that are down come up by themselves, as do those that have not yet met the failure of their disk.
 pub fn heal(cluster: &Arc<Cluster>) {
     cluster.stores.heal();
+    cluster.shift_all_clocks(0);
     cluster.wires.mend_all();
     cluster.wires.set_weather(Weather::default());
     for node in cluster.nodes() {

@@ -5,6 +5,7 @@ mod archive;
 pub mod client;
 pub mod clock;
 pub mod cluster;
+pub mod cross_feature;
 pub mod disk;
 pub mod faults;
 pub mod functions;

@@ -249,7 +249,7 @@ fn write(file: &Path, text: &str) {
 
 /// All workloads that can be asked for.
 fn known() -> impl Iterator<Item = &'static str> {
-    stator_workloads::NAMES.into_iter()
+    stator_workloads::NAMES.into_iter().chain([stator_simulation::cross_feature::NAME])
 }
 
 /// What `--workloads` takes.

@@ -4,8 +4,10 @@
 //! written, or a schedule. What showed it is run again without it, and must pass.
 
 use crate::{
+    cross_feature,
     run::{RunSettings, run},
     schedules::{self, Played, Schedule},
+    swarm::mix,
     throttling,
 };
 use stator_mutants::Mutant;
@@ -23,11 +25,18 @@ pub enum Hunt {
         /// The seed that showed it when this was written.
         first: u64,
     },
+    /// The mixed seeds that have the workload `cross-feature`, from `first` on.
+    Mixed {
+        first: u64,
+    },
     Schedule(Schedule),
 }
 
 /// Seeds of the swarm: so many that others show it, too, when a change of the code has given seeds another meaning.
 const SWARM_SEEDS: u64 = 300;
+
+/// The same for mixed seeds with the workload `cross-feature`, which take longer.
+const MIXED_SEEDS: usize = 100;
 
 /// Seeds with which a schedule is played.
 const SCHEDULE_SEEDS: Range<u64> = 1..13;
@@ -112,8 +121,34 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         | Mutant::DropOldIntents
         | Mutant::ReadOldWithoutDecision
         | Mutant::ReadOnce => TRANSACTED,
-        other => schedule_for(other).map_or(swarm(&[], 12, 1), Hunt::Schedule),
+        other => match first_mixed_seed(other) {
+            Some(first) => Hunt::Mixed { first },
+            None => schedule_for(other).map_or(swarm(&[], 12, 1), Hunt::Schedule),
+        },
     }
+}
+
+/// The mixed seed that showed a mistake of regions, backups or the cache when this was written.
+fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
+    Some(match mutant {
+        Mutant::ActivateByOnePartition => 1,
+        Mutant::LeaveByOnePartition => 1,
+        Mutant::RestoreByOnePartition => 1,
+        Mutant::SealByOnePartition => 1,
+        Mutant::ResumeAtNextFile => 1,
+        Mutant::ResumeExportAtPartition => 1,
+        Mutant::ResumeImportLate => 1,
+        Mutant::ResumeCopyAtNextToken => 1,
+        Mutant::DropBusyItems => 1,
+        Mutant::MisnumberBusyItems => 1,
+        Mutant::DropRefusedFill => 1,
+        Mutant::ShareOutdatedLoad => 1,
+        Mutant::KeepAcrossLevels => 1,
+        Mutant::InvalidateDuringLoad => 1,
+        Mutant::ExpireWithoutLease => 1,
+        Mutant::IgnoreClockSkew => 1,
+        _ => return None,
+    })
 }
 
 /// The schedule that shows a mistake, if chance hardly does.
@@ -175,7 +210,7 @@ fn schedule_for(mutant: Mutant) -> Option<Schedule> {
 pub fn hunt(mutant: Mutant) -> Result<Catch, String> {
     let hunt = hunt_for(mutant);
     let seeds = hunt.seeds();
-    for seed in seeds.clone() {
+    for (tried, &seed) in (1..).zip(&seeds) {
         stator_mutants::activate(Some(mutant));
         let caught = hunt.run(seed);
         stator_mutants::activate(None);
@@ -183,16 +218,20 @@ pub fn hunt(mutant: Mutant) -> Result<Catch, String> {
         if let Some((_, sound)) = hunt.run(seed) {
             return Err(format!("seed {seed} fails without it as well: {sound}"));
         }
-        return Ok(Catch { by, seed, tried: seed + 1 - seeds.start, violation });
+        return Ok(Catch { by, seed, tried, violation });
     }
-    Err(format!("{} seeds of {hunt:?} did not show it", seeds.end - seeds.start))
+    Err(format!("{} seeds of {hunt:?} did not show it", seeds.len()))
 }
 
 impl Hunt {
-    fn seeds(&self) -> Range<u64> {
-        match self {
-            Hunt::Swarm { first, .. } => *first..first + SWARM_SEEDS,
-            Hunt::Schedule(_) => SCHEDULE_SEEDS,
+    fn seeds(&self) -> Vec<u64> {
+        match *self {
+            Hunt::Swarm { first, .. } => (first..first + SWARM_SEEDS).collect(),
+            Hunt::Mixed { first } => {
+                let settings = RunSettings::default();
+                (first..).filter(|seed| mix(*seed, &settings).has(cross_feature::NAME)).take(MIXED_SEEDS).collect()
+            }
+            Hunt::Schedule(_) => SCHEDULE_SEEDS.collect(),
         }
     }
 
@@ -209,6 +248,7 @@ impl Hunt {
                 let outcome = run(seed, &settings);
                 (outcome.workloads.join(", "), outcome.violations)
             }
+            Hunt::Mixed { .. } => return swarm(&[], 15, seed).run(seed),
             Hunt::Schedule(Schedule { name, play }) => (format!("schedule {name}"), play(seed).broken),
         };
         let violation = broken.into_iter().next()?;

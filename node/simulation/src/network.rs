@@ -4,7 +4,7 @@ use crate::world::World;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, Service};
-use stator_item::NodeId;
+use stator_item::{NodeId, ReplicaId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -59,6 +59,9 @@ pub enum Moment {
 /// Is told of every moment of a message: sender, receiver, service.
 pub type Watch = Arc<dyn Fn(NodeId, NodeId, Service, Moment) + Send + Sync>;
 
+/// Returns by how much log entries for a replica are delayed.
+pub type AppendDelay = Arc<dyn Fn(ReplicaId) -> Option<Duration> + Send + Sync>;
+
 /// With its sender.
 type Request = (NodeId, Service, Bytes);
 
@@ -73,6 +76,7 @@ pub struct Wires {
     late: Mutex<BTreeMap<NodeId, Vec<Request>>>,
     dropped: Mutex<u64>,
     watch: Mutex<Option<Watch>>,
+    append_delay: Mutex<Option<AppendDelay>>,
 }
 
 impl Wires {
@@ -85,6 +89,7 @@ impl Wires {
             late: Mutex::default(),
             dropped: Mutex::new(0),
             watch: Mutex::default(),
+            append_delay: Mutex::default(),
         })
     }
 
@@ -111,10 +116,21 @@ impl Wires {
 
     pub fn mend_all(&self) {
         self.cuts.lock().clear();
+        self.append_delay.lock().take();
         let late = std::mem::take(&mut *self.late.lock());
         for (to, requests) in late {
             requests.into_iter().for_each(|(from, service, body)| drop(self.deliver(from, to, service, body)));
         }
+    }
+
+    /// Delays log entries until all wires are mended. Heartbeats are not delayed, so a slow partition keeps its leader.
+    pub fn delay_appends(&self, delay: AppendDelay) {
+        *self.append_delay.lock() = Some(delay);
+    }
+
+    fn append_delay(&self, service: Service, body: &Bytes) -> Option<Duration> {
+        let delay = self.append_delay.lock().clone().filter(|_| service == Service::Raft)?;
+        delay(stator_consensus::append_receiver(body)?)
     }
 
     pub fn set_weather(&self, weather: Weather) {
@@ -211,6 +227,9 @@ impl Network for Plug {
         let (wires, from) = (self.wires.clone(), self.node);
         Box::pin(async move {
             let attempt = async {
+                if let Some(delay) = wires.append_delay(service, &body) {
+                    tokio::time::sleep(delay).await;
+                }
                 if from != to && !wires.carry(from, to).await {
                     wires.hold_back(to, (from, service, body));
                     return lost(to).await;

@@ -21,7 +21,7 @@ use stator_item::NodeId;
 use stator_jobs::AllSettings;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-const NAMES: [&str; 3] = ["us-east-1", "eu-west-1", "ap-south-1"];
+pub(crate) const NAMES: [&str; 3] = ["us-east-1", "eu-west-1", "ap-south-1"];
 /// How long clients work, in simulated time.
 const WORK: Duration = Duration::from_secs(20);
 /// Keys that every region writes, and keys of each region alone.
@@ -33,9 +33,9 @@ const BEFORE: usize = 30;
 /// By how much a clock is ahead that is very wrong.
 const HOURS_MS: i64 = 6 * 3_600_000;
 
-struct Regions {
-    clusters: Vec<Arc<Cluster>>,
-    lines: Arc<Lines>,
+pub(crate) struct Regions {
+    pub clusters: Vec<Arc<Cluster>>,
+    pub lines: Arc<Lines>,
 }
 
 /// Of the first region, the second or the third.
@@ -65,7 +65,7 @@ impl Regions {
         Ok(regions)
     }
 
-    async fn link(&self) -> Result<(), String> {
+    pub async fn link(&self) -> Result<(), String> {
         let linked = self.clusters.iter().map(|cluster| LinkedRegion {
             id: cluster.place.region_id(),
             cluster_id: cluster.place.cluster_id,
@@ -123,7 +123,7 @@ impl Regions {
     }
 
     /// Asks the first region for a replica in another.
-    async fn begin_replica(&self, table: &str, region: &str) -> Result<(), String> {
+    pub async fn begin_replica(&self, table: &str, region: &str) -> Result<(), String> {
         // The answer to an attempt that has made it may be lost.
         let is_done =
             |status: u16, said: &Json| (status == 200 || said.to_string().contains("already existed")).then_some(());
@@ -131,7 +131,7 @@ impl Regions {
         self.until(0, (Operation::UpdateTable, create), is_done).await
     }
 
-    async fn await_replica(&self, table: &str, region: &str) -> Result<(), String> {
+    pub async fn await_replica(&self, table: &str, region: &str) -> Result<(), String> {
         let is_active = |_: u16, said: &Json| {
             let replicas = said["Table"]["Replicas"].as_array()?;
             let replica = replicas.iter().find(|replica| replica["RegionName"] == region)?;

@@ -12,7 +12,7 @@ use stator_api::Operation;
 use stator_workloads::Shape;
 use std::{sync::Arc, time::Duration};
 
-const BUCKET: &str = "lake";
+pub(crate) const BUCKET: &str = "lake";
 const RESTORED: &str = "round-trip-restored";
 const RETURNED: &str = "round-trip-returned";
 /// The only refusals that an export may meet.
@@ -35,7 +35,7 @@ pub async fn round_trip(cluster: Arc<Cluster>, table: String) -> Result<(), Stri
     if is_bulk {
         put_in_bulk(&cluster, data).await?
     } else {
-        import(&cluster, data).await?
+        import(&cluster, data, RETURNED).await?
     }
     let returned = scan(&cluster, RETURNED).await?;
     if exported["ItemCount"] != returned.len() {
@@ -68,10 +68,11 @@ async fn begin(cluster: &Cluster, table: &str) -> Result<Option<Json>, String> {
     }
 }
 
-async fn import(cluster: &Cluster, data: Json) -> Result<(), String> {
+/// Imports the data files of an export into a new table.
+pub(crate) async fn import(cluster: &Cluster, data: Json, table: &str) -> Result<(), String> {
     let import = json!({
-        "S3BucketSource": data, "InputFormat": "DYNAMODB_JSON", "InputCompressionType": "GZIP", "ClientToken": "in",
-        "TableCreationParameters": create_table(RETURNED, Shape::GloballyIndexed),
+        "S3BucketSource": data, "InputFormat": "DYNAMODB_JSON", "InputCompressionType": "GZIP", "ClientToken": table,
+        "TableCreationParameters": create_table(table, Shape::GloballyIndexed),
     });
     let begun = done(cluster, Operation::ImportTable, import).await?;
     let job = json!({"ImportArn": begun["ImportTableDescription"]["ImportArn"]});
@@ -94,17 +95,17 @@ async fn put_in_bulk(cluster: &Cluster, mut data: Json) -> Result<(), String> {
 }
 
 /// The answer or the refusal. What is refused may have been done by an attempt whose answer was lost.
-async fn answer(cluster: &Cluster, operation: Operation, body: Json) -> Result<Json, String> {
+pub(crate) async fn answer(cluster: &Cluster, operation: Operation, body: Json) -> Result<Json, String> {
     until(cluster, (operation, body), |status, said| (status < 500).then(|| said.clone())).await
 }
 
 /// The description of a job, once it has ended.
-async fn ended(cluster: &Cluster, describe: Operation, job: Json) -> Result<Json, String> {
+pub(crate) async fn ended(cluster: &Cluster, describe: Operation, job: Json) -> Result<Json, String> {
     until(cluster, (describe, job), |_, said| ended_job(said).cloned()).await
 }
 
 /// Waits until the table is ACTIVE, or not there.
-async fn is_made(cluster: &Cluster, table: &str) -> Result<bool, String> {
+pub(crate) async fn is_made(cluster: &Cluster, table: &str) -> Result<bool, String> {
     let is_settled = |status, said: &Json| match status {
         200 => (said["Table"]["TableStatus"] == "ACTIVE").then_some(true),
         _ => (status < 500).then_some(false),

@@ -4,6 +4,7 @@ use crate::{
     archive::{leftovers, note_failures},
     client::Client,
     cluster::Cluster,
+    cross_feature::{self, CrossFeature},
     faults::{Kind, Planned, heal, torment, while_healing},
     limits::{lift, limit},
     network::{Weather, Wires},
@@ -147,6 +148,7 @@ async fn unfold(seed: u64, settings: &RunSettings) -> Outcome {
         tokio::spawn(note_failures(cluster.clone(), mix.is_time_steady(), failures.clone()));
     }
     let mut neighbour = None;
+    let crossing = mix.has(cross_feature::NAME).then(|| CrossFeature::new(&cluster, &mix, surroundings));
     let lived = async {
         prepare(&cluster, &mix, &workloads).await?;
         if let Some(table) = workloads.iter().find_map(|running| running.workload.global_table())
@@ -154,14 +156,18 @@ async fn unfold(seed: u64, settings: &RunSettings) -> Outcome {
         {
             neighbour = Some(Neighbour::beside(&cluster, table, mix.cluster.clone()).await?);
         }
-        live(&cluster, &mix, &workloads, neighbour.as_ref()).await?;
+        match &crossing {
+            Some(crossing) => crossing.run_beside(live(&cluster, &mix, &workloads, None)).await?,
+            None => live(&cluster, &mix, &workloads, neighbour.as_ref()).await?,
+        }
         look_back(&cluster, &mix, &workloads, neighbour.as_ref()).await
     };
     let lived = lived.await;
     let mut violations: Vec<String> = failures.lock().iter().cloned().chain(lived.err()).collect();
     violations.extend(world.panics());
     violations.extend(neighbour.iter().flat_map(Neighbour::dissolve));
-    let (mut counts, mut figures) = (Counts::default(), BTreeMap::new());
+    violations.extend(crossing.iter().flat_map(CrossFeature::dissolve));
+    let (mut counts, mut figures) = (crossing.as_ref().map(CrossFeature::counts).unwrap_or_default(), BTreeMap::new());
     for running in &workloads {
         let of = running.history.counts();
         counts.succeeded += of.succeeded;

@@ -6,11 +6,13 @@ use crate::world::{Dice, World};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use serde_json::Value as Json;
 use stator_archive::Keyring;
 use stator_backups::{Archive, ArchiveParts, Settings};
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Bucket, Buckets, Object, ObjectCall, ObjectError, Objects};
-use stator_item::NodeId;
+use stator_import::{Compression, Csv, Entry, Format, Reader, fuzz::read_all};
+use stator_item::{NodeId, Value};
 use stator_objects::{MemoryBuckets, MemoryObjects};
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 use tokio::{
@@ -84,7 +86,14 @@ impl ArchiveSetup {
         if dice.chance(300) {
             settings.unstored_bytes_max = 3_000 + dice.below(10_000);
         }
-        ArchiveSetup { settings, is_encrypted: dice.chance(500) }
+        let is_encrypted = dice.chance(500);
+        // An interrupted job then resumes in the middle of a file.
+        if dice.chance(800) {
+            settings.batch_bytes = 100 << dice.below(4);
+            settings.export_file_bytes = 300 << dice.below(4);
+            settings.checkpoint_every = dice.between(Duration::ZERO, Duration::from_millis(50));
+        }
+        ArchiveSetup { settings, is_encrypted }
     }
 }
 
@@ -126,6 +135,14 @@ impl Stores {
         self.archive.contents().into_keys().filter(|key| !unlisted.contains(key)).collect()
     }
 
+    /// The JSON lines of all objects of a bucket whose keys contain both `parts`.
+    pub(crate) fn lines(&self, bucket: &str, parts: [&str; 2]) -> Vec<Json> {
+        let objects = self.buckets.make(bucket).contents().into_iter();
+        let wanted = objects.filter(|(key, _)| parts.iter().all(|part| key.contains(part)));
+        let compression = |key: &str| if key.ends_with(".gz") { Compression::Gzip } else { Compression::None };
+        wanted.flat_map(|(key, stored)| lines_of(&stored, compression(&key))).collect()
+    }
+
     /// A node's way to them.
     pub(crate) fn open(self: &Arc<Stores>, id: NodeId, node: &Arc<Node>) -> Arc<Archive> {
         let ArchiveSetup { settings, is_encrypted } = self.setup.lock().clone();
@@ -141,6 +158,17 @@ impl Stores {
         };
         Archive::new(node, parts, &mut Registry::default())
     }
+}
+
+/// The reader of imports unpacks it: each line is a row of one column.
+fn lines_of(stored: &[u8], compression: Compression) -> Vec<Json> {
+    let csv = Csv { delimiter: 0, has_quoting: false, header: Some(vec!["line".to_owned()]), types: [].into() };
+    let (rows, _) = read_all(Reader::new(Format::Csv(csv), compression), stored, || usize::MAX);
+    let parse = |row: Entry| match &row.record.expect("a line").item["line"] {
+        Value::String(line) => serde_json::from_str(line).expect("lines are JSON"),
+        other => panic!("a line is {other:?}"),
+    };
+    rows.into_iter().map(parse).collect()
 }
 
 /// A store as one node reaches it.

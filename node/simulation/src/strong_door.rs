@@ -14,8 +14,12 @@ use std::sync::Arc;
 /// Another way into the node, if the operation needs one.
 pub fn gateway_for(node: &Arc<Node>, operation: &Operation) -> Option<Arc<Gateway>> {
     let Operation::Page { of: PageOf::Index { .. }, consistency, .. } = operation else { return None };
-    (*consistency == stator_workloads::Consistency::Strong)
-        .then(|| gateway_of(node, Arc::new(StrongDoor(node.door())), None))
+    (*consistency == stator_workloads::Consistency::Strong).then(|| strong_gateway(node))
+}
+
+/// A gateway whose reads are all strong.
+pub fn strong_gateway(node: &Arc<Node>) -> Arc<Gateway> {
+    gateway_of(node, Arc::new(StrongDoor(node.door())), None)
 }
 
 /// Makes every read a strong one.

@@ -16,10 +16,17 @@ pub struct RunSurroundings {
 impl RunSurroundings {
     pub fn new(world: Arc<World>, mix: &Mix) -> RunSurroundings {
         let ahead_ms = mix.faults.iter().filter_map(|planned| match planned.fault {
-            Fault::Jump(_, by_ms) => u64::try_from(by_ms).ok(),
+            Fault::Jump(_, by_ms) | Fault::AllClocks(by_ms) => u64::try_from(by_ms).ok(),
             _ => None,
         });
         RunSurroundings { world, rate: mix.clock_rates.iter().copied().fold(1.0, f64::max), jumps_ms: ahead_ms.sum() }
+    }
+
+    /// The latest second since 1970 that a node's clock may show at this time of the run.
+    pub fn latest_s_at(&self, time: Duration) -> i64 {
+        // Nodes round to milliseconds when they work out each other's clocks.
+        let fastest = time.mul_f64(self.rate) + Duration::from_millis(5);
+        (right_wall_ms(fastest) + self.jumps_ms) as i64 / 1_000
     }
 }
 
@@ -37,9 +44,7 @@ impl Surroundings for RunSurroundings {
     }
 
     fn latest_s(&self) -> i64 {
-        // Nodes round to milliseconds when they work out each other's clocks.
-        let fastest = self.world.now().mul_f64(self.rate) + Duration::from_millis(5);
-        (right_wall_ms(fastest) + self.jumps_ms) as i64 / 1_000
+        self.latest_s_at(self.world.now())
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'_, ()> {

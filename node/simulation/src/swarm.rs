@@ -1,7 +1,8 @@
 //! What makes one seed differ from another, beside chance: which workloads, which faults, which numbers.
 
 use crate::{
-    faults::{Fault, Planned, plan, with_store_faults},
+    cross_feature,
+    faults::{Fault, Kind, Planned, plan, with_kind},
     run::RunSettings,
     stores::ArchiveSetup,
     world::Dice,
@@ -19,7 +20,7 @@ pub fn weight(workload: &str) -> u64 {
     match workload {
         "everything" => 8,
         "bank" | "transact-append" => 5,
-        "cached" | "global-index" | "restore" => 4,
+        "cached" | "global-index" | "restore" | cross_feature::NAME => 4,
         "counter" | "local-index" | "stream" => 3,
         "tables" | "trigger" | "set" | "ttl" => 2,
         _ => 1,
@@ -55,8 +56,43 @@ pub struct Mix {
 impl Mix {
     /// Whether all clocks are right all the time.
     pub fn is_time_steady(&self) -> bool {
+        self.do_clocks_agree() && !self.faults.iter().any(|planned| matches!(planned.fault, Fault::AllClocks(_)))
+    }
+
+    /// Whether all nodes have the same time all the time. It may be wrong.
+    pub fn do_clocks_agree(&self) -> bool {
         let sets_clock = |planned: &Planned| matches!(planned.fault, Fault::Jump(..) | Fault::WrongMonth(_));
         self.clock_rates.iter().all(|rate| *rate == 1.0) && !self.faults.iter().any(sets_clock)
+    }
+
+    pub fn has(&self, workload: &str) -> bool {
+        self.workloads.contains(&workload)
+    }
+
+    /// Adds the workloads and faults in which features meet. A run that was given its workloads keeps its faults,
+    /// unless it has `cross-feature`.
+    fn with_crossings(mut self, seed: u64, settings: &RunSettings) -> Mix {
+        let dice = &mut Dice::new(seed ^ 0xc205_5fea_c205_5fea);
+        let (has_cross_feature, has_restore) = (dice.chance(200), dice.chance(50));
+        if settings.workloads.is_empty() {
+            self.workloads.extend(has_cross_feature.then_some(cross_feature::NAME));
+            self.workloads.extend(has_restore.then_some(stator_workloads::restore::NAME));
+        } else if !self.has(cross_feature::NAME) {
+            return self;
+        }
+        let is_crossing = self.has(cross_feature::NAME);
+        for (kind, per_mille) in [(Kind::AllClocks, 100), (Kind::SlowPartitions, 200)] {
+            if dice.chance(if is_crossing { 3 * per_mille } else { per_mille }) && settings.kinds.is_empty() {
+                self.faults = with_kind(kind, dice, self.faults);
+            }
+        }
+        if is_crossing {
+            // That workload has regions of its own.
+            self.has_neighbour = false;
+            self.cluster.cluster.time_to_live_at_any_time = true;
+            self.cluster.consumers.region_batch_bytes = 1 << (7 + dice.below(8));
+        }
+        self
     }
 
     /// Clients ask for about a hundred units a second. Tables that come and go could not be limited.
@@ -69,14 +105,19 @@ impl Mix {
         self
     }
 
-    /// Only a run that was asked for the workload `restore` has it, with dice of its own.
+    /// Gives the archive tiny files and a failing store, if a workload uses it.
     fn with_archive(mut self, seed: u64, settings: &RunSettings) -> Mix {
-        if self.workloads.contains(&stator_workloads::restore::NAME) {
+        if self.has(stator_workloads::restore::NAME) || self.has(cross_feature::NAME) {
             let dice = &mut Dice::new(seed ^ 0xa4c8_17e0_a4c8_17e0);
-            self.archive = Some(ArchiveSetup::varied(dice));
+            let mut setup = ArchiveSetup::varied(dice);
+            // That workload accepts no failed restore, so its chains must not reach their quota.
+            if self.has(cross_feature::NAME) {
+                setup.settings.unstored_bytes_max = u64::MAX;
+            }
+            self.archive = Some(setup);
             self.cluster.cluster.partitions_of_new_table = Some(2 + dice.below(2));
             if settings.kinds.is_empty() {
-                self.faults = with_store_faults(dice, self.faults);
+                self.faults = with_kind(Kind::Store, dice, self.faults);
             }
         }
         self
@@ -127,6 +168,7 @@ pub fn mix(seed: u64, settings: &RunSettings) -> Mix {
         limit: None,
         archive: None,
     }
+    .with_crossings(seed, settings)
     .with_limit(&mut later)
     .with_archive(seed, settings)
 }

@@ -24,7 +24,7 @@ pub(super) fn passes(cluster: &Cluster, table: &str) -> Option<Arc<TablePasses>>
 }
 
 /// Waits until every region has completed a pass that began after this call.
-pub(super) async fn await_passes(regions: &Regions, table: &str) -> Result<(), String> {
+pub(crate) async fn await_passes(regions: &Regions, table: &str) -> Result<(), String> {
     let mut wanted = vec![None; regions.clusters.len()];
     let mut waiting = String::new();
     for _ in 0..LOOKS_MAX {
@@ -49,7 +49,7 @@ pub(super) async fn await_passes(regions: &Regions, table: &str) -> Result<(), S
 }
 
 /// Fails if a pass has ever found a difference.
-pub(super) fn check_no_differences(regions: &Regions) -> Result<(), String> {
+pub(crate) fn check_no_differences(regions: &Regions) -> Result<(), String> {
     for cluster in &regions.clusters {
         let found = &cluster.newest_catalog().unwrap_or_default().anti_entropy;
         if found.differences_total > 0 {

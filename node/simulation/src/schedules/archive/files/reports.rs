@@ -8,8 +8,6 @@ use crate::{
 use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use stator_environment::Objects;
-use stator_import::{Compression, Csv, Entry, Format, Reader, fuzz::read_all};
-use stator_item::Value;
 
 /// Records of the objects that [`Story::fill_with_long_object`] makes. Every fifth is invalid.
 pub const LONG: [usize; 3] = [5, 90, 10];
@@ -28,17 +26,6 @@ pub fn invalid_of_long() -> Vec<(String, u64)> {
     LONG.into_iter().enumerate().flat_map(of).collect()
 }
 
-/// The reader of imports unpacks it: each line is a row of one column.
-fn lines_of(stored: &[u8], compression: Compression) -> Vec<Json> {
-    let csv = Csv { delimiter: 0, has_quoting: false, header: Some(vec!["line".to_owned()]), types: [].into() };
-    let (rows, _) = read_all(Reader::new(Format::Csv(csv), compression), stored, || usize::MAX);
-    let parse = |row: Entry| match &row.record.expect("a line").item["line"] {
-        Value::String(line) => serde_json::from_str(line).expect("lines are JSON"),
-        other => panic!("a line is {other:?}"),
-    };
-    rows.into_iter().map(parse).collect()
-}
-
 impl Story<'_> {
     pub(super) async fn store(&self, key: &str, bytes: impl Into<Bytes>) {
         self.stores.buckets.make(BUCKET).put(key, bytes.into()).await.expect("memory takes it");
@@ -46,10 +33,7 @@ impl Story<'_> {
 
     /// The lines of all objects whose keys have both of these in them.
     pub(super) fn lines(&self, parts: [&str; 2]) -> Vec<Json> {
-        let objects = self.stores.buckets.make(BUCKET).contents().into_iter();
-        let wanted = objects.filter(|(key, _)| parts.iter().all(|part| key.contains(part)));
-        let compression = |key: &str| if key.ends_with(".gz") { Compression::Gzip } else { Compression::None };
-        wanted.flat_map(|(key, stored)| lines_of(&stored, compression(&key))).collect()
+        self.stores.lines(BUCKET, parts)
     }
 
     /// Fills `in/` with three objects, of which the second has three chunks. Gives the bytes of all.

@@ -1,0 +1,225 @@
+//! The workload `cross-feature`: one table with indexes, a stream, a trigger, time to live, a policy, a cache,
+//! point-in-time recovery and, in most runs, replicas in two other regions.
+//!
+//! While the run's faults happen, clients write and read, settings change, a replica joins or leaves, links between
+//! regions fail, and the table is restored and exported. Every read, restore, export and replica is compared with
+//! [`model`].
+//!
+//! It is not among `stator_workloads`, because it needs several clusters and looks at the catalogs of single nodes.
+
+mod clients;
+mod model;
+mod replicas;
+mod restores;
+mod settings;
+
+use crate::{
+    client::{LOOK_EVERY, LOOKS_MAX, done, scan},
+    cluster::Cluster,
+    faults::{heal, while_healing},
+    network::{Weather, Wires},
+    regions::{Regions, anti_entropy, place},
+    replicas::damage,
+    round_trip::is_made,
+    surroundings::RunSurroundings,
+    swarm::Mix,
+    wire::create_table,
+    world::World,
+};
+use model::{Items, Model, View};
+use parking_lot::Mutex;
+use replicas::Membership;
+use restores::Clocks;
+use serde_json::{Value as Json, json};
+use settings::Settings;
+use stator_api::Operation;
+use stator_workloads::{Counts, Shape};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::time::sleep;
+
+pub const NAME: &str = "cross-feature";
+const TABLE: &str = NAME;
+
+/// The region of the run's own cluster, which has the run's faults.
+const HOME: usize = 0;
+
+pub(crate) struct CrossFeature {
+    /// The home region, and two regions of one node each unless the table has no replicas.
+    regions: Regions,
+    membership: Membership,
+    clocks: Clocks,
+    model: Mutex<Model>,
+    settings: Mutex<Settings>,
+    clients: Mutex<clients::Activity>,
+    /// Set when the run's faults have ended.
+    is_over: AtomicBool,
+    /// Set when the leaving region is asked to disassociate. Its later writes may not replicate.
+    is_disassociating: AtomicBool,
+}
+
+impl CrossFeature {
+    /// Call this at the start of a run, so that the clocks of all regions agree.
+    pub fn new(home: &Arc<Cluster>, mix: &Mix, surroundings: Arc<RunSurroundings>) -> CrossFeature {
+        let (lines, membership) = (home.place.lines.clone(), home.world.throw(Membership::choose));
+        let mut clusters = vec![home.clone()];
+        for region in 1..membership.regions() {
+            let world = World::new(home.world.throw(|dice| dice.throw()), false);
+            let mut settings = mix.cluster.clone();
+            // A message is split among the receiver's partitions only if their boundaries differ from the sender's.
+            settings.cluster.partitions_of_new_table = Some(2 + world.throw(|dice| dice.below(2)));
+            let wires = Wires::new(world.clone(), Weather::default());
+            clusters.push(Cluster::at(place(region, &lines), world, wires, settings, Duration::from_secs(5)));
+        }
+        home.world.note(|| format!("{NAME}: {membership:?}"));
+        CrossFeature {
+            regions: Regions { clusters, lines },
+            membership,
+            clocks: Clocks::of(mix),
+            model: Mutex::new(Model::new(surroundings)),
+            settings: Mutex::default(),
+            clients: Mutex::default(),
+            is_over: AtomicBool::new(false),
+            is_disassociating: AtomicBool::new(false),
+        }
+    }
+
+    /// Creates the table, works on it until `faults` ends, and checks the result. The home region needs a node.
+    pub async fn run_beside(&self, faults: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+        let named = |error| format!("{NAME}: {error}");
+        self.prepare().await.map_err(named)?;
+        let (end, ended) = tokio::sync::oneshot::channel();
+        let faults = async {
+            faults.await?;
+            self.is_over.store(true, Ordering::Relaxed);
+            // The receiver is gone only if the run has failed.
+            let _ = end.send(());
+            Ok(())
+        };
+        let work = async {
+            let mut work = Box::pin(self.work());
+            tokio::select! {
+                biased;
+                _ = ended => while_healing(self.home(), work).await,
+                failed = &mut work => failed,
+            }
+        };
+        tokio::try_join!(faults, async { work.await.map_err(named) })?;
+        while_healing(self.home(), self.check()).await.map_err(named)
+    }
+
+    pub fn counts(&self) -> Counts {
+        self.clients.lock().counts
+    }
+
+    /// Ends the other regions, and returns the panics of their nodes.
+    pub fn dissolve(&self) -> Vec<String> {
+        let others = &self.regions.clusters[1..];
+        others.iter().for_each(|cluster| cluster.dissolve());
+        others.iter().flat_map(|cluster| cluster.world.panics()).collect()
+    }
+
+    fn home(&self) -> &Arc<Cluster> {
+        &self.regions.clusters[HOME]
+    }
+
+    fn now(&self) -> Duration {
+        self.home().world.now()
+    }
+
+    fn below(&self, end: u64) -> u64 {
+        self.home().world.throw(|dice| dice.below(end))
+    }
+
+    /// Sleeps for 1 to `max_ms` milliseconds. Returns whether the run goes on.
+    async fn pause(&self, max_ms: u64) -> bool {
+        sleep(Duration::from_millis(1 + self.below(max_ms))).await;
+        !self.is_over.load(Ordering::Relaxed)
+    }
+
+    async fn prepare(&self) -> Result<(), String> {
+        crate::round_trip::answer(self.home(), Operation::CreateTable, create_table(TABLE, Shape::Everything)).await?;
+        is_made(self.home(), TABLE).await?;
+        self.write_initial_items().await?;
+        self.put_policy().await?;
+        self.map_function().await?;
+        let recovery = json!({"PointInTimeRecoveryEnabled": true});
+        let enable = json!({"TableName": TABLE, "PointInTimeRecoverySpecification": recovery});
+        done(self.home(), Operation::UpdateContinuousBackups, enable).await?;
+        self.create_replicas().await
+    }
+
+    async fn work(&self) -> Result<(), String> {
+        tokio::try_join!(
+            self.run_clients(),
+            self.change_settings(),
+            self.change_membership(),
+            self.break_links(),
+            self.restore_repeatedly(),
+            self.export_repeatedly(),
+        )
+        .map(drop)
+    }
+
+    /// All replicas end up with the same items and settings, and have every acknowledged write.
+    async fn check(&self) -> Result<(), String> {
+        let remaining = self.remaining_regions();
+        let items = equal_items(&remaining).await?;
+        let view = View { has_all_regions: true, ..View::between(self.now(), self.now()) };
+        self.model.lock().check_items(&items, view).map_err(|error| format!("in the end, {error}"))?;
+        self.check_settings(&remaining).await?;
+        self.check_trigger().await?;
+        if remaining.clusters.len() > 1 {
+            anti_entropy::await_passes(&remaining, TABLE).await?;
+        }
+        anti_entropy::check_no_differences(&self.regions)?;
+        for cluster in &remaining.clusters[1..] {
+            // Global indexes follow a little later.
+            eventually(async || damage(cluster).pop().map_or(Ok(()), Err)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Repeats `check` until it succeeds, or returns its last error.
+async fn eventually<T>(check: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+    for _ in 1..LOOKS_MAX / 4 {
+        if let Ok(found) = check().await {
+            return Ok(found);
+        }
+        sleep(4 * LOOK_EVERY).await;
+    }
+    check().await
+}
+
+async fn equal_items(regions: &Regions) -> Result<Items, String> {
+    eventually(async || {
+        let items = read_items(&regions.clusters[HOME], TABLE).await?;
+        for cluster in &regions.clusters[1..] {
+            heal(cluster);
+            compare((&items, "the home region"), (&read_items(cluster, TABLE).await?, cluster.place.region))?;
+        }
+        Ok(items)
+    })
+    .await
+}
+
+/// Fails with the first key at which two named sets of items differ.
+fn compare((one, one_name): (&Items, &str), (other, other_name): (&Items, &str)) -> Result<(), String> {
+    match one.keys().chain(other.keys()).find(|key| one.get(key) != other.get(key)) {
+        Some(key) => {
+            Err(format!("{key:?} is {:?} in {one_name} and {:?} in {other_name}", one.get(key), other.get(key)))
+        }
+        None => Ok(()),
+    }
+}
+
+async fn read_items(cluster: &Cluster, table: &str) -> Result<Items, String> {
+    let parse = |item: &String| serde_json::from_str::<Json>(item).expect("items are JSON");
+    model::parse_items(&scan(cluster, table).await?.iter().map(parse).collect::<Vec<_>>())
+}

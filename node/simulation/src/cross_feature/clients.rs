@@ -1,0 +1,202 @@
+//! Writers in every region, and readers in the home region that check the promise of the cache.
+
+use super::{
+    CrossFeature, HOME, TABLE,
+    model::{Key, View, Write, number, pair},
+    replicas::CHANGING,
+};
+use crate::{
+    client::{CLIENT_WAIT, ask_node, done},
+    clock::right_wall_ms,
+};
+use serde_json::{Value as Json, json};
+use stator_api::Operation;
+use stator_catalog::Promise;
+use stator_item::NodeId;
+use stator_workloads::Counts;
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
+
+/// Items that exist before the first replica, and never change.
+const INITIAL_ITEMS: u64 = 30;
+/// Keys that each writer overwrites all the time. It writes its other keys once, so that a lost write stays lost.
+const HOT_KEYS: u64 = 2;
+/// Items with the same partition key.
+const SORT_KEYS: u64 = 3;
+/// The 300 ms of the promise `bounded`, on the slowest clock of a run.
+const BOUNDED_AGE: Duration = Duration::from_millis(420);
+
+/// The latest requests of the writers, so that other requests can be aimed at the same items.
+#[derive(Default)]
+pub struct Activity {
+    pub counts: Counts,
+    last_value: u64,
+    /// For each region, the key of its latest write and the node that got it.
+    latest: BTreeMap<usize, (Key, NodeId)>,
+    /// The last acknowledged write of a key through a node of the home region: its cache level's number, and the time.
+    written_through: BTreeMap<(Key, NodeId), (u64, Duration)>,
+}
+
+fn key(writer: &str, number: u64) -> Key {
+    (format!("{writer}-{}", number / SORT_KEYS), number % SORT_KEYS)
+}
+
+pub fn initial_keys() -> impl Iterator<Item = Key> {
+    (0..INITIAL_ITEMS).map(|number| key("initial", number))
+}
+
+fn key_json((pk, sk): &Key) -> Json {
+    json!({"pk": {"S": pk}, "sk": {"N": sk.to_string()}})
+}
+
+/// The body of a PutItem or DeleteItem.
+fn write_json(key: &Key, write: &Write) -> Json {
+    let Some(value) = write.value else { return json!({"TableName": TABLE, "Key": key_json(key)}) };
+    let mut item = key_json(key);
+    (item["v"], item["grade"]) = (json!({"N": value.to_string()}), json!({"N": (value % 5).to_string()}));
+    if let Some(expires_s) = write.expires_s {
+        item["expires"] = json!({"N": expires_s.to_string()});
+    }
+    json!({"TableName": TABLE, "Item": item})
+}
+
+impl CrossFeature {
+    pub(super) async fn write_initial_items(&self) -> Result<(), String> {
+        for key in initial_keys() {
+            let write = self.new_put(HOME);
+            done(self.home(), Operation::PutItem, write_json(&key, &write)).await?;
+            self.model.lock().send(&key, Write { acknowledged: Some(self.now()), ..write });
+        }
+        Ok(())
+    }
+
+    pub(super) async fn run_clients(&self) -> Result<(), String> {
+        let writers = async {
+            tokio::join!(self.write(HOME, "a"), self.write(HOME, "b"), self.write(1, "c"), self.write(2, "d"));
+            Ok(())
+        };
+        tokio::try_join!(writers, self.read(), self.read(), self.read()).map(drop)
+    }
+
+    fn new_put(&self, region: usize) -> Write {
+        let mut activity = self.clients.lock();
+        activity.last_value += 1;
+        let value = Some(activity.last_value);
+        Write { value, expires_s: None, region, sent: self.now(), acknowledged: None, read: None }
+    }
+
+    fn any_node(&self, region: usize) -> NodeId {
+        let nodes = self.regions.clusters[region].nodes();
+        nodes[self.below(nodes.len() as u64) as usize]
+    }
+
+    async fn write(&self, region: usize, writer: &str) {
+        let mut next_key = HOT_KEYS;
+        while region < self.regions.clusters.len() && self.pause(if region == HOME { 120 } else { 200 }).await {
+            let mut write = self.new_put(region);
+            let mut keys = vec![key(writer, self.below(HOT_KEYS))];
+            match self.below(10) {
+                0 => write.value = None,
+                1 | 2 if writer == "a" => keys = pair().into(),
+                3..=6 => {
+                    (keys, next_key) = (vec![key(writer, next_key)], next_key + 1);
+                    let now_s = (right_wall_ms(self.now()) / 1_000) as i64;
+                    write.expires_s = (self.below(2) == 0).then(|| now_s + self.below(8) as i64);
+                }
+                _ => {}
+            }
+            self.send(&keys, write).await;
+        }
+    }
+
+    /// Sends one write of `keys`, and records its outcome.
+    async fn send(&self, keys: &[Key], write: Write) {
+        let (region, node) = (write.region, self.any_node(write.region));
+        let cluster = &self.regions.clusters[region];
+        if cluster.node(node).is_none() {
+            return;
+        }
+        let (operation, body) = self.request(keys, &write);
+        keys.iter().for_each(|key| self.model.lock().send(key, write.clone()));
+        self.clients.lock().latest.insert(region, (keys[0].clone(), node));
+        let level = self.cache_level(node).filter(|_| region == HOME);
+        let status = self.count(ask_node(cluster, node, (operation, &body), CLIENT_WAIT).await).map(|said| said.0);
+        self.home().world.note(|| format!("node {node} of region {region}: {keys:?} = {:?}: {status:?}", write.value));
+        let may_stay_local = region == CHANGING && self.is_disassociating.load(Ordering::Relaxed);
+        for key in keys {
+            match status {
+                Some(200) if !may_stay_local => self.model.lock().acknowledge(key, self.now()),
+                Some(400) => self.model.lock().refuse(key),
+                _ => {}
+            }
+            if let Some(level) = level.filter(|_| status == Some(200)) {
+                self.clients.lock().written_through.insert((key.clone(), node), (level.number, self.now()));
+            }
+        }
+    }
+
+    /// A third of the writes are transactions. They also lock the items that other regions have just written, so that
+    /// a part of a replication message is refused.
+    fn request(&self, keys: &[Key], write: &Write) -> (Operation, Json) {
+        let (name, operation) =
+            if write.value.is_some() { ("Put", Operation::PutItem) } else { ("Delete", Operation::DeleteItem) };
+        if let ([key], 1..) = (keys, self.below(3)) {
+            return (operation, write_json(key, write));
+        }
+        let mut items: Vec<Json> = keys.iter().map(|key| json!({name: write_json(key, write)})).collect();
+        let always = "attribute_exists(v) OR attribute_not_exists(v)";
+        for (_, (key, _)) in self.clients.lock().latest.iter().filter(|(region, _)| **region != write.region) {
+            let check = json!({"TableName": TABLE, "Key": key_json(key), "ConditionExpression": always});
+            items.push(json!({"ConditionCheck": check}));
+        }
+        // The partition of the first item decides, and holds no lock meanwhile.
+        let first = self.below(items.len() as u64) as usize;
+        items.rotate_left(first);
+        (Operation::TransactWriteItems, json!({"TransactItems": items}))
+    }
+
+    fn count(&self, answer: Option<(u16, Json)>) -> Option<(u16, Json)> {
+        let counts = &mut self.clients.lock().counts;
+        match answer {
+            Some((200, _)) => counts.succeeded += 1,
+            Some((400, _)) => counts.failed += 1,
+            _ => counts.unknown += 1,
+        }
+        answer
+    }
+
+    /// Reads the items that are being written, often through the node that has the write.
+    async fn read(&self) -> Result<(), String> {
+        while self.pause(70).await {
+            let region = if self.below(4) == 0 { self.below(3) as usize } else { HOME };
+            let Some((key, writer_node)) = self.clients.lock().latest.get(&region).cloned() else { continue };
+            let node = if region == HOME && self.below(3) > 0 { writer_node } else { self.any_node(HOME) };
+            let (is_strong, sent, level) = (self.below(4) == 0, self.now(), self.cache_level(node));
+            let own_write = self.clients.lock().written_through.get(&(key.clone(), node)).copied();
+            let get = json!({"TableName": TABLE, "Key": key_json(&key), "ConsistentRead": is_strong});
+            let answer = ask_node(self.home(), node, (Operation::GetItem, &get), CLIENT_WAIT).await;
+            let Some((200, answer)) = self.count(answer) else { continue };
+            let level = level.filter(|level| level.acceleration.is_for_http && self.cache_level(node) == Some(*level));
+            let from = match level.map(|level| (level.acceleration.promise, level.number)) {
+                _ if is_strong => sent,
+                Some((Promise::Strong | Promise::Fresh, _)) => sent,
+                Some((Promise::Bounded, _)) => sent.saturating_sub(BOUNDED_AGE),
+                // Only writes through the same node invalidate the cache.
+                Some((Promise::Dax, number)) => own_write
+                    .filter(|(written_at_level, _)| *written_at_level == number)
+                    .map_or(Duration::ZERO, |(_, acknowledged)| acknowledged + Duration::from_nanos(1)),
+                None => Duration::ZERO,
+            };
+            let (found, mut model) = (number(&answer["Item"], "v"), self.model.lock());
+            self.home().world.note(|| format!("node {node} reads {key:?} since {sent:?}: {found:?}"));
+            // Writes of other regions are acknowledged there, without waiting for this region's caches.
+            let from = if region == HOME || is_strong { from } else { Duration::ZERO };
+            let kind = if is_strong { "a strong" } else { "an eventual" };
+            let checked = model.check_item(&key, found, View::between(from, self.now()));
+            checked.map_err(|error| format!("{kind} read of node {node} at {level:?} says that {error}"))?;
+            if let Some(value) = found.filter(|_| is_strong) {
+                model.observe(&key, value, self.now());
+            }
+        }
+        Ok(())
+    }
+}

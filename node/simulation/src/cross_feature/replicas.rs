@@ -1,0 +1,180 @@
+//! Replicas that join and leave under load, and the faults of the links between regions.
+
+use super::{CrossFeature, HOME, TABLE, clients::initial_keys, read_items, settings::table_arn};
+use crate::{
+    client::{done, until},
+    faults::heal,
+    regions::{NAMES, Regions},
+    round_trip::answer,
+    world::Dice,
+};
+use serde_json::{Value as Json, json};
+use stator_api::Operation;
+use stator_item::NodeId;
+use stator_regions::Message;
+use std::sync::atomic::Ordering;
+
+/// The region whose replica joins or leaves.
+pub const CHANGING: usize = 2;
+
+/// The change of the table's replicas during a run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Membership {
+    /// The table has no replicas.
+    SingleRegion,
+    Join,
+    Delete,
+    Disassociate,
+    /// The replica is deleted, and created again.
+    Rejoin,
+}
+
+impl Membership {
+    pub fn choose(dice: &mut Dice) -> Membership {
+        use Membership::*;
+        [SingleRegion, Join, Delete, Disassociate, Rejoin][dice.below(5) as usize]
+    }
+
+    pub fn regions(self) -> usize {
+        if self == Membership::SingleRegion { 1 } else { NAMES.len() }
+    }
+}
+
+impl CrossFeature {
+    /// Starts and links the other regions, and creates the replicas that exist from the start.
+    pub(super) async fn create_replicas(&self) -> Result<(), String> {
+        if self.membership == Membership::SingleRegion {
+            return Ok(());
+        }
+        for cluster in &self.regions.clusters[1..] {
+            cluster.add(1.0).await?;
+        }
+        self.regions.link().await?;
+        self.add_replica(1).await?;
+        if self.membership == Membership::Join { Ok(()) } else { self.add_replica(CHANGING).await }
+    }
+
+    /// The regions that have a replica in the end.
+    pub(super) fn remaining_regions(&self) -> Regions {
+        let mut clusters = self.regions.clusters.clone();
+        if matches!(self.membership, Membership::Delete | Membership::Disassociate) {
+            clusters.truncate(CHANGING);
+        }
+        Regions { clusters, lines: self.regions.lines.clone() }
+    }
+
+    pub(super) async fn change_membership(&self) -> Result<(), String> {
+        self.pause(10_000).await;
+        self.home().world.note(|| format!("{:?} begins", self.membership));
+        match self.membership {
+            Membership::SingleRegion => Ok(()),
+            Membership::Join => self.add_replica(CHANGING).await,
+            Membership::Delete => self.delete_replica().await,
+            Membership::Disassociate => self.disassociate().await,
+            Membership::Rejoin => {
+                self.delete_replica().await?;
+                self.add_replica(CHANGING).await
+            }
+        }
+    }
+
+    /// From the moment in which a replica is ACTIVE, it has the table's earlier items and its policy.
+    async fn add_replica(&self, region: usize) -> Result<(), String> {
+        let (cluster, name) = (&self.regions.clusters[region], NAMES[region]);
+        self.regions.begin_replica(TABLE, name).await?;
+        let items = read_items(cluster, TABLE).await?;
+        if let Some(key) = initial_keys().find(|key| !items.contains_key(key)) {
+            return Err(format!("the new replica in {name} serves, but lacks {key:?}"));
+        }
+        let policy = answer(cluster, Operation::GetResourcePolicy, json!({"ResourceArn": table_arn(cluster)})).await?;
+        if policy["Policy"].is_null() {
+            return Err(format!("the new replica in {name} has no policy: {policy}"));
+        }
+        self.regions.await_replica(TABLE, name).await
+    }
+
+    /// Asks the leaving region itself, or the home region.
+    async fn delete_replica(&self) -> Result<(), String> {
+        let leaving = &self.regions.clusters[CHANGING];
+        let is_accepted = |status, said: &Json| {
+            let said = said.to_string();
+            (status == 200 || ["NotFound", "not part of"].iter().any(|gone| said.contains(gone))).then_some(())
+        };
+        if self.below(2) == 0 {
+            until(leaving, (Operation::DeleteTable, json!({"TableName": TABLE})), is_accepted).await?;
+        } else {
+            let delete = json!({"TableName": TABLE, "ReplicaUpdates": [{"Delete": {"RegionName": NAMES[CHANGING]}}]});
+            until(self.home(), (Operation::UpdateTable, delete), is_accepted).await?;
+        }
+        let is_gone = |status, _: &Json| (status == 400).then_some(());
+        until(leaving, (Operation::DescribeTable, json!({"TableName": TABLE})), is_gone).await?;
+        self.await_departure().await
+    }
+
+    async fn disassociate(&self) -> Result<(), String> {
+        let leaving = &self.regions.clusters[CHANGING];
+        done(leaving, Operation::UpdateTable, json!({"TableName": TABLE, "DisassociationProtectionEnabled": false}))
+            .await?;
+        self.is_disassociating.store(true, Ordering::Relaxed);
+        let leave = json!({"RegionName": NAMES[CHANGING], "DisassociationMode": "WAIT_FOR_REPLICATION"});
+        let update = json!({"TableName": TABLE, "ReplicaUpdates": [{"Disassociate": leave}]});
+        let is_accepted =
+            |status, said: &Json| (status == 200 || said.to_string().contains("not part of")).then_some(());
+        until(leaving, (Operation::UpdateTable, update), is_accepted).await?;
+        self.await_departure().await
+    }
+
+    async fn await_departure(&self) -> Result<(), String> {
+        let has_left = |status, said: &Json| {
+            (status == 200 && !said["Table"]["Replicas"].to_string().contains(NAMES[CHANGING])).then_some(())
+        };
+        for cluster in &self.regions.clusters[HOME..CHANGING] {
+            until(cluster, (Operation::DescribeTable, json!({"TableName": TABLE})), has_left).await?;
+        }
+        Ok(())
+    }
+
+    /// Cuts and throttles links, holds back the items of single partitions, and crashes the other regions.
+    pub(super) async fn break_links(&self) -> Result<(), String> {
+        let (clusters, lines) = (&self.regions.clusters, &self.regions.lines);
+        let id = |region: usize| clusters[region % clusters.len()].place.region_id();
+        while clusters.len() > 1 && self.pause(1_000).await {
+            let (region, quarter) = (self.below(3) as usize, self.below(4));
+            let (one, other) = (id(region), id(region + 1 + self.below(2) as usize));
+            let fault = match self.below(7) {
+                0 => {
+                    lines.cut(one, other);
+                    "cut from one region"
+                }
+                1 | 2 => {
+                    (1..3).for_each(|step| lines.cut(one, id(region + step)));
+                    "cut from both regions"
+                }
+                3 => {
+                    (1..3).for_each(|step| lines.limit(one, id(region + step), 8_000 << quarter));
+                    "throttled"
+                }
+                4 if region != HOME => {
+                    clusters[region].crash(NodeId(1));
+                    "crashed"
+                }
+                _ => {
+                    lines.filter(Box::new(move |_, _, body| match stator_format::decode(body) {
+                        Ok(Message::Merge { items, .. }) => {
+                            !items.iter().any(|item| item.key.token().0 >> 62 == quarter)
+                        }
+                        _ => true,
+                    }));
+                    "loses the items of a quarter of the tokens, like all regions"
+                }
+            };
+            self.home().world.note(|| format!("fault: region {region} {fault}"));
+            self.pause(6_000).await;
+            self.home().world.note(|| "the links between regions heal".to_owned());
+            lines.mend_all();
+            lines.filter(Box::new(|_, _, _| true));
+            clusters[1..].iter().for_each(heal);
+        }
+        Ok(())
+    }
+}

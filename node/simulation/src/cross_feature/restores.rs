@@ -1,0 +1,209 @@
+//! Backups, restores, exports and imports of the table, each compared with the model's state at its time.
+
+use super::{
+    CrossFeature, TABLE, compare,
+    model::{Items, View, parse_items},
+    read_items,
+    settings::table_arn,
+};
+use crate::{
+    client::{CLIENT_WAIT, done, end, spawn_request, until},
+    clock::right_wall_ms,
+    faults::Fault,
+    round_trip::{BUCKET, answer, ended, import},
+    strong_door::strong_gateway,
+    swarm::Mix,
+};
+use serde_json::{Value as Json, json};
+use stator_api::Operation;
+use stator_catalog::{TableStatus, archive::SKEW_TOLERANCE_MS};
+use stator_workloads::client::GLOBAL_INDEX;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Nodes round their time to milliseconds.
+const ROUNDING: Duration = Duration::from_millis(5);
+
+/// The accuracy of the home region's clocks in this run, which decides how exact a restore to a time is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Clocks {
+    Right,
+    /// All are ahead for a while, and then corrected.
+    Corrected,
+    /// A time may occur twice, or differ from node to node. Only the latest state is restored.
+    Ambiguous,
+}
+
+impl Clocks {
+    pub fn of(mix: &Mix) -> Clocks {
+        let goes_back = mix.faults.iter().any(|planned| matches!(planned.fault, Fault::AllClocks(..0)));
+        match (mix.is_time_steady(), mix.do_clocks_agree() && !goes_back) {
+            (true, _) => Clocks::Right,
+            (false, true) => Clocks::Corrected,
+            (false, false) => Clocks::Ambiguous,
+        }
+    }
+}
+
+/// A point in time: seconds since 1970 for the request, and the writes that it has.
+type Point = (f64, View);
+
+impl CrossFeature {
+    pub(super) async fn restore_repeatedly(&self) -> Result<(), String> {
+        for number in 0.. {
+            let (target, is_last) = (format!("restored-{number}"), !self.pause(2_000).await);
+            let view = match self.below(3) {
+                0 => Some(self.restore_backup(&target).await?),
+                _ => self.restore_point(&target).await?,
+            };
+            if let Some(view) = view {
+                let checked = self.check_restored(&target, view).await;
+                checked.map_err(|error| format!("in {target}, {error}"))?;
+            }
+            if is_last {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn export_repeatedly(&self) -> Result<(), String> {
+        self.home().stores.buckets.make(BUCKET);
+        for number in 0.. {
+            if !self.pause(4_000).await {
+                break;
+            }
+            let name = format!("exported-{number}");
+            self.export(&name).await.map_err(|error| format!("in {name}, {error}"))?;
+        }
+        Ok(())
+    }
+
+    /// Notes the time and waits a little. `None`: the clocks are wrong, or the latest state is to be used instead.
+    async fn choose_point(&self) -> Option<Point> {
+        let are_clocks_right = || {
+            let nodes = self.home().nodes().into_iter().filter_map(|id| self.home().node(id));
+            let errors: Vec<u64> =
+                nodes.map(|node| node.environment().clock.wall_ms().abs_diff(right_wall_ms(self.now()))).collect();
+            errors.len() == self.home().nodes().len() && errors.iter().all(|error_ms| *error_ms < 100)
+        };
+        let error = match self.clocks {
+            Clocks::Right if self.below(3) > 0 => ROUNDING,
+            Clocks::Corrected if are_clocks_right() => Duration::from_millis(SKEW_TOLERANCE_MS) + ROUNDING,
+            _ => return None,
+        };
+        let now = self.now();
+        self.pause(1_500).await;
+        let view = View::between(now.saturating_sub(error), now + error);
+        // Clocks that are ahead now may be corrected during the request, before any node has noticed the skew.
+        (self.clocks == Clocks::Right || are_clocks_right()).then(|| (right_wall_ms(now) as f64 / 1_000.0, view))
+    }
+
+    /// Whether a refusal of a point in time is justified.
+    fn may_refuse(&self, said: &Json) -> bool {
+        let kind = said["__type"].as_str().unwrap_or_default();
+        self.clocks != Clocks::Right && ["#InvalidRestoreTime", "#InvalidExportTime"].iter().any(|k| kind.contains(k))
+    }
+
+    async fn restore_point(&self, target: &str) -> Result<Option<View>, String> {
+        let (point, sent) = (self.choose_point().await, self.now());
+        let mut restore = json!({"SourceTableName": TABLE, "TargetTableName": target});
+        match point {
+            Some((time_s, _)) => restore["RestoreDateTime"] = json!(time_s),
+            None => restore["UseLatestRestorableTime"] = json!(true),
+        }
+        let said = answer(self.home(), Operation::RestoreTableToPointInTime, restore).await?;
+        self.home().world.note(|| format!("restore of {point:?}: {said}"));
+        if point.is_some() && self.may_refuse(&said) {
+            return Ok(None);
+        }
+        check_begun(&said)?;
+        Ok(Some(point.map_or(View::between(sent, self.now()), |(_, view)| view)))
+    }
+
+    async fn restore_backup(&self, target: &str) -> Result<View, String> {
+        let sent = self.now();
+        let backup =
+            done(self.home(), Operation::CreateBackup, json!({"TableName": TABLE, "BackupName": target})).await?;
+        let arn = &backup["BackupDetails"]["BackupArn"];
+        let is_available =
+            |_, said: &Json| (said["BackupDescription"]["BackupDetails"]["BackupStatus"] == "AVAILABLE").then_some(());
+        until(self.home(), (Operation::DescribeBackup, json!({"BackupArn": arn})), is_available).await?;
+        let view = View::between(sent, self.now());
+        let restore = json!({"BackupArn": arn, "TargetTableName": target});
+        check_begun(&answer(self.home(), Operation::RestoreTableFromBackup, restore).await?)?;
+        Ok(view)
+    }
+
+    async fn check_restored(&self, table: &str, view: View) -> Result<(), String> {
+        let items = self.read_and_delete(table).await?;
+        self.model.lock().check_items(&items, view)
+    }
+
+    /// Waits for a table that is being filled, and checks that its global index is complete as soon as it is ACTIVE.
+    async fn read_and_delete(&self, table: &str) -> Result<Items, String> {
+        let status = || Some(self.home().newest_catalog()?.table(table)?.status);
+        let activated = async {
+            while status() != Some(TableStatus::Active) {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let failed = |_| {
+            let catalog = self.home().newest_catalog().unwrap_or_default();
+            format!("the table never becomes ACTIVE: {:?}", catalog.archive.restores)
+        };
+        timeout(Duration::from_secs(300), activated).await.map_err(failed)?;
+        let indexed = self.read_index(table).await;
+        let items = read_items(self.home(), table).await?;
+        if let Some(indexed) = indexed {
+            compare((&items, "the table"), (&parse_items(&indexed)?, "its global index"))?;
+        }
+        answer(self.home(), Operation::DeleteTable, json!({"TableName": table})).await?;
+        Ok(items)
+    }
+
+    /// One strong Scan of the global index. `None`: it has failed.
+    async fn read_index(&self, table: &str) -> Option<Vec<Json>> {
+        let nodes = self.home().nodes().into_iter().filter_map(|id| Some((id, self.home().node(id)?)));
+        let (id, node) = nodes.max_by_key(|(_, node)| node.catalog().revision())?;
+        let scan = json!({"TableName": table, "IndexName": GLOBAL_INDEX}).to_string().into();
+        let begun = spawn_request(&self.home().environment(id)?, strong_gateway(&node), Operation::Scan, scan);
+        let (_, page) = end(begun, CLIENT_WAIT).await?;
+        page["Items"].as_array().filter(|_| page["LastEvaluatedKey"].is_null()).cloned()
+    }
+
+    /// Checks the files of an export, and then their import.
+    async fn export(&self, name: &str) -> Result<(), String> {
+        let (point, sent, home) = (self.choose_point().await, self.now(), self.home());
+        let mut export =
+            json!({"TableArn": table_arn(home), "S3Bucket": BUCKET, "S3Prefix": name, "ClientToken": name});
+        if let Some((time_s, _)) = point {
+            export["ExportTime"] = json!(time_s);
+        }
+        let said = answer(home, Operation::ExportTableToPointInTime, export).await?;
+        if point.is_some() && self.may_refuse(&said) {
+            return Ok(());
+        }
+        let view = point.map_or(View::between(sent, self.now()), |(_, view)| view);
+        let arn =
+            said["ExportDescription"].get("ExportArn").ok_or_else(|| format!("the request is refused: {said}"))?;
+        let exported = ended(home, Operation::DescribeExport, json!({"ExportArn": arn})).await?;
+        let manifest = exported["ExportManifest"].as_str().ok_or_else(|| format!("the export fails: {exported}"))?;
+        let data = manifest.replace("manifest-summary.json", "data/");
+        let lines = home.stores.lines(BUCKET, [&data, ".json.gz"]);
+        let items = parse_items(&lines.into_iter().map(|mut line| line["Item"].take()).collect::<Vec<_>>())?;
+        self.model.lock().check_items(&items, view)?;
+        import(home, json!({"S3Bucket": BUCKET, "S3KeyPrefix": data}), name).await?;
+        compare((&items, "the export"), (&self.read_and_delete(name).await?, "its import"))
+    }
+}
+
+/// Fails unless this request, or an earlier attempt whose answer was lost, has begun the restore.
+fn check_begun(said: &Json) -> Result<(), String> {
+    match said["__type"].as_str() {
+        Some(kind) if !kind.ends_with("#TableAlreadyExistsException") && !kind.ends_with("#TableInUseException") => {
+            Err(format!("a restore is refused: {said}"))
+        }
+        _ => Ok(()),
+    }
+}
