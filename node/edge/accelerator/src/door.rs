@@ -172,21 +172,17 @@ impl Accelerator {
         deadline: Deadline,
     ) -> Result<Reply, Refusal> {
         let place = (read.table, read.token);
-        let (watch, read_at, reply) = match read.holds() {
-            Some(holds) if !stator_mutants::is(Mutant::FillFromFollower) => {
-                // Watched from before the read on, so that its answer may be kept.
-                let watch = self.watches.of(partition, holds);
-                let load = read.whole().load().ok_or_else(unexpected)?;
-                let loaded = self.door.ask(place, load, Consistency::Strong, deadline).await?;
-                (watch, loaded.entry, loaded.reply)
-            }
-            holds => {
-                let watch = holds.map_or_else(|| self.timed(&read, key), |holds| self.watches.of(partition, holds));
-                // Strongly, as who has written through this node has to see it from now on.
-                let consistency = if holds.is_none() { Consistency::Strong } else { Consistency::Eventual };
-                let reply = self.door.submit(place.0, place.1, read.whole(), consistency, deadline).await?;
-                (watch, EntryNumber(u64::MAX), reply)
-            }
+        // Watched from before the read on, so that its answer may be kept.
+        let watch = read.holds().map_or_else(|| self.timed(&read, key), |holds| self.watches.of(partition, holds));
+        let (read_at, reply) = if stator_mutants::is(Mutant::FillFromFollower) {
+            let reply = self.door.submit(place.0, place.1, read.whole(), Consistency::Eventual, deadline).await?;
+            (EntryNumber(u64::MAX), reply)
+        } else {
+            // A load reports a transaction's intent, and such an item is not kept. `Promise::Dax` depends on that,
+            // because it invalidates the items of a transaction when they are prepared, and not again at the commit.
+            let load = read.whole().load().ok_or_else(unexpected)?;
+            let loaded = self.door.ask(place, load, Consistency::Strong, deadline).await?;
+            (loaded.entry, loaded.reply)
         };
         if !self.keep(&read, key, &watch, read_at, &reply) {
             self.metrics.not_kept.inc();
