@@ -9,7 +9,19 @@ import pytest
 import cluster as clusters
 from cluster import wait_until
 from conftest import create_table, drop_table
-from test_backup_commands import KEY, back_up, backups, change, cut, numbered, started, stator, wait_archived, warnings
+from test_backup_commands import (
+    KEY,
+    a_moment,
+    back_up,
+    backups,
+    change,
+    cut,
+    numbered,
+    started,
+    stator,
+    wait_archived,
+    warnings,
+)
 from test_backups import fill, items, recover
 
 FORKED = "changes that this cluster has not made"
@@ -67,6 +79,7 @@ def test_a_cluster_that_goes_back_to_older_data_restores_none_of_what_it_gave_up
     fill(client, "orders", range(5, 5 + written))
     wait_until(lambda: FORKED in warnings(node), what="the warning")
     check_restores(node, client, numbered(5 + written))
+    assert not list(tmp_path.glob("archive/data/orders/*/forked-*"))
 
 
 def test_a_copy_of_a_cluster_writes_and_deletes_nothing_until_the_original_stops(start, tmp_path):
@@ -90,6 +103,41 @@ def test_a_copy_of_a_cluster_writes_and_deletes_nothing_until_the_original_stops
     # To the archive, the copy now is a cluster that has gone back to older data.
     node.kill()
     wait_until(lambda: FORKED in warnings(clone), 400, "the takeover")
+
+
+@pytest.mark.slow
+def test_starting_an_older_copy_leaves_the_later_history_restorable(start, tmp_path):
+    archive = tmp_path / "archive"
+    node, client = start()
+    protected(node, client, tmp_path)
+    node.stop()
+    shutil.copytree(node.data, tmp_path / "older" / node.data.name)
+    # One item, so only one of the three partitions diverges. The others store only empty segments.
+    archived(node.start().wait_ready(), client, tmp_path, range(5, 6))
+    moment = a_moment().isoformat()
+    backup = back_up(node, "orders")
+    node.stop()
+    (chain,) = (archive / "data" / "orders").iterdir()
+
+    def files():
+        return {path: path.read_bytes() for path in archive.glob(f"*/orders/{chain.name}/**/*") if path.is_file()}
+
+    before = files()
+    older, of_older = start("older")
+    fill(of_older, "orders", range(100, 120))
+    wait_until(lambda: FORKED in warnings(older), what="the warning")
+    check_restores(older, of_older, numbered(5) + numbered(100, 120))
+    for name, wanted in {"by-time": ["--time", moment], "by-backup": ["--backup", backup]}.items():
+        stator(older, "archive", "restore", archive, "--table", "orders", "--to", name, *wanted)
+        assert items(of_older, name) == numbered(6)
+    older.stop()
+    assert files() == before
+
+    archived(node.start().wait_ready(), client, tmp_path, range(6, 9))
+    stator(node, "restore", "orders", "--time", moment, "--to", "then")
+    assert items(client, "then") == numbered(6)
+    check_restores(node, client, numbered(9))
+    assert FORKED not in warnings(node)
 
 
 @pytest.mark.parametrize(("pattern", "harm"), [("log-*", cut), ("copy-*", change)])

@@ -4,7 +4,6 @@
 //! there, and every transaction that had intents then has ended. Both are read from applied state, so they are true even if this replica
 //! does not lead any more.
 
-mod fork;
 mod session;
 
 use crate::runner::{Consumer, Led};

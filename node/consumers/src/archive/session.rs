@@ -1,6 +1,6 @@
 //! One chain of one partition, while that is led here.
 
-use super::{Archiver, fork::is_forked};
+use super::Archiver;
 use crate::runner::Led;
 use futures::future::try_join_all;
 use stator_archive::{File, Folder, Segment, encode_changes, encode_rows};
@@ -17,7 +17,7 @@ use stator_partition::{
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Bytes that one command reads.
-pub(super) const READ_BYTES_MAX: u64 = 256 * 1024;
+const READ_BYTES_MAX: u64 = 256 * 1024;
 /// How often to look whether transactions have ended: one that is aborted leaves no record that would wake the session.
 const SETTLE_LOOK_EVERY: Duration = Duration::from_millis(20);
 const QUOTA_LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ impl<'a> Session<'a> {
             if !is_checked {
                 tokio::select! {
                     biased;
-                    checked = self.check_history(&look.log, None) => is_checked = checked.map(|()| true)?,
+                    checked = self.archive.check_chain_writable(&self.chain) => is_checked = checked.map(|()| true)?,
                     () = self.passes_quota() => {}
                 }
                 continue;
@@ -160,21 +160,6 @@ impl<'a> Session<'a> {
         Err(ArchiveError::Lost(format!("a chain of table {} is broken, as {reason}", self.chain.table_name)))
     }
 
-    /// Leaves the chain if there is another history in it. `own`: the segment that was just stored behind the cursor.
-    async fn check_history(&self, cursor: &LogProgress, own: Option<Segment>) -> Result<(), ArchiveError> {
-        if !is_forked((&self.archive.store, &self.chain), self.led, cursor, own.as_ref()).await? {
-            return Ok(());
-        }
-        // A copy of the cluster must not break the chain of the original, which holds the lease.
-        self.archive.check_writable().await?;
-        if let Some(own) = own {
-            let label = Folder::from(&*self.chain).segment(self.led.replica.description().id.0, own.span());
-            self.archive.store.objects.delete(&(label + &own.file.sha256)).await?;
-        }
-        self.archive.leave_fork(&self.chain).await?;
-        Err(ArchiveError::NotYet("another chain takes over"))
-    }
-
     async fn change(&self, change: ChainChange) -> Result<(), ArchiveError> {
         self.archive.change_chain((self.chain.table, self.chain.id), change).await
     }
@@ -194,7 +179,7 @@ impl<'a> Session<'a> {
     async fn store_log(&self, look: &Look) -> Result<(), ArchiveError> {
         let (mut from, file_bytes) = (look.log, self.archive.settings.file_bytes);
         loop {
-            self.archive.check_writable().await?;
+            self.archive.check_chain_writable(&self.chain).await?;
             let (mut to, mut changes, mut bytes) = (from, Vec::new(), 0);
             while to.up_to < look.last_change && bytes < file_bytes {
                 let read =
@@ -210,7 +195,8 @@ impl<'a> Session<'a> {
             let file = self.store(label, move |out| encode_changes(&changes, out)).await?;
             let stored =
                 Segment { after: from.up_to, up_to: to.up_to, settled_ms: to.settled_ms, file: File::from(&file) };
-            self.check_history(&from, Some(stored)).await?;
+            let partition = self.led.replica.description().id;
+            self.archive.check_upload(&self.chain, partition, from, &stored).await?;
             (to.segments, to.bytes) = (from.segments + 1, from.bytes + file.bytes);
             self.led.ask(MoveChain::Log { chain: self.chain.id, from, to }).await?;
             if is_last {
@@ -248,7 +234,7 @@ impl<'a> Session<'a> {
 
     /// Stores the next file of the copy.
     async fn store_rows(&self, files: usize, mut after: bytes::Bytes) -> Result<(), ArchiveError> {
-        self.archive.check_writable().await?;
+        self.archive.check_chain_writable(&self.chain).await?;
         let (node, file_bytes) = (&self.archiver.node, self.archive.settings.file_bytes);
         let _copying = self.archiver.copying.lock().await;
         let (mut rows, mut bytes) = (Vec::new(), 0);

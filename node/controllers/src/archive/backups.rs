@@ -4,7 +4,7 @@ use super::Shared;
 use crate::job::Job;
 use futures::{TryStreamExt, stream};
 use stator_archive::{BackupLabel, File, Folder, Manifest};
-use stator_backups::ArchiveError;
+use stator_backups::{ArchiveError, has_diverged};
 use stator_catalog::{
     Catalog, JobId, TableDescription,
     archive::{ArchiveChange, Backup, BackupChange, BackupKind, BackupState, ChainState, is_backup_due},
@@ -62,8 +62,11 @@ impl Backups {
             }
             Step::Expire => BackupChange::Expire { now_ms: self.0.retention_ms(&self.0.node.catalog()) },
             Step::Delete => {
-                archive.check_writable().await?;
-                archive.store.objects.delete(&key).await?;
+                let known = self.0.node.catalog().archive.chains.get(&chain).cloned();
+                if !known.as_deref().is_some_and(has_diverged) {
+                    archive.check_writable().await?;
+                    archive.store.objects.delete(&key).await?;
+                }
                 BackupChange::Forget
             }
         })

@@ -3,7 +3,7 @@
 use super::Shared;
 use crate::{job::Job, lifecycle::tell_all};
 use stator_archive::{File, Folder, Manifest, Part};
-use stator_backups::ArchiveError;
+use stator_backups::{ArchiveError, has_diverged};
 use stator_catalog::{
     Catalog, TableDescription,
     archive::{BackupState, Chain, ChainChange, ChainId, ChainState, chains_read_by_time, needed_chains},
@@ -107,6 +107,10 @@ impl Chains {
                 ChainChange::Released
             }
             Step::Drop => ChainChange::Drop { now_ms },
+            Step::Delete if has_diverged(chain) => {
+                tracing::info!(folder = folder.data(), "the files of a diverged chain stay in the archive");
+                ChainChange::Forget
+            }
             Step::Delete => {
                 archive.check_writable().await?;
                 // Manifests first, so that none ever names a file that is gone.
@@ -145,7 +149,7 @@ impl Chains {
             backup: None,
             parts: parts.collect(),
         };
-        archive.check_writable().await?;
+        archive.check_chain_writable(chain).await?;
         archive.store.write_manifest(&manifest.folder().manifest(None), &manifest).await?;
         Ok(table.version)
     }

@@ -3,7 +3,7 @@
 use super::Shared;
 use crate::job::Job;
 use stator_archive::Folder;
-use stator_backups::{ArchiveError, ClockSkews};
+use stator_backups::{ArchiveError, ClockSkews, has_diverged};
 use stator_catalog::{
     Catalog,
     archive::{ArchiveChange, Chain, ChainState, ClockChange, Skew},
@@ -75,7 +75,7 @@ impl Job for Skews {
         }
         archive.check_writable().await?;
         for skew in &skews {
-            let chains = catalog.archive.chains_of(table).filter(|chain| overlaps(chain, skew));
+            let chains = catalog.archive.chains_of(table).filter(|chain| overlaps(chain, skew) && !has_diverged(chain));
             let folders: Vec<Folder> = chains.map(|chain| Folder::from(&**chain)).collect();
             for folder in folders {
                 archive.store.mark_skew(&folder, skew).await?;

@@ -90,7 +90,7 @@ impl Folder {
 /// The changes of a partition behind one record and up to another.
 ///
 /// What it says is true whoever wrote it, also a leader that was deposed, as it rests on committed entries alone. So segments may overlap.
-/// One that a copy of the cluster wrote is not: `consumers/src/archive/fork.rs` keeps the two apart.
+/// One that a copy of the cluster wrote is not: `backups/src/fork.rs` keeps the two apart.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Segment {
     pub after: SequenceNumber,

@@ -1,12 +1,12 @@
 //! A node's way to the archive of its cluster: it cuts tables, and finds the files of a moment.
 
-use crate::{ArchiveError, Point, Settings, Store, lease::LeaseObserver, metrics::Metrics};
+use crate::{ArchiveError, Point, Settings, Store, fork::ComparedChains, lease::LeaseObserver, metrics::Metrics};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_archive::{Folder, Keyring};
 use stator_catalog::{
     Outcome,
-    archive::{ArchiveChange, Chain, ChainChange, ChainId, Moment, SAFEGUARDS_FORMAT},
+    archive::{ArchiveChange, ChainChange, ChainId, Moment, SAFEGUARDS_FORMAT},
 };
 use stator_cluster::{Deadline, Door, Node, Tables};
 use stator_environment::{Buckets, Environment, ObjectError, Objects};
@@ -25,9 +25,6 @@ const LOOK_LEAST: Duration = Duration::from_millis(10);
 const LOOK_MOST: Duration = Duration::from_secs(1);
 /// For how long to look before the caller is told to come again.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-
-/// Why a chain is broken in which another history was found.
-const FORKED: &str = "the archive has changes that this cluster has not made (it went back to older data, or a copy of it uses the same archive)";
 
 /// Opens an archive that the operator names for one restore: a folder, or `s3://bucket/prefix`.
 pub type OtherArchives = Arc<dyn Fn(&str) -> Result<Arc<dyn Objects>, ObjectError> + Send + Sync>;
@@ -56,6 +53,7 @@ pub struct Archive {
     /// The random id by which the lease lists this process.
     pub(crate) session: u64,
     pub(crate) lease: Mutex<LeaseObserver>,
+    pub(crate) compared: Mutex<ComparedChains>,
     /// The last failure, and when it was on the elapsed clock.
     failure: Mutex<Option<(ArchiveError, Duration)>>,
 }
@@ -79,6 +77,7 @@ impl Archive {
             tables,
             session,
             lease,
+            compared: Mutex::default(),
             failure,
         })
     }
@@ -191,11 +190,8 @@ impl Archive {
             return Err(chain.failure.as_ref().map_or(ArchiveError::NotYet("the table is being copied"), lost));
         }
         self.check().await?;
+        self.check_own_history(&chain).await?;
         let folder = Folder::from(&*chain);
-        // Its files may have the moment, and in another history than this cluster's.
-        if chain.failure.is_some() && self.store.forked_ms(&folder).await?.is_some() {
-            return Err(ArchiveError::Lost(FORKED.to_owned()));
-        }
         let read = async { self.store.at(self.store.manifest(&folder.manifest(None)).await?, at_ms).await };
         match (read.await, &chain.failure) {
             // A broken chain lacks its last moments though its files may be sound. Why it broke is what the operator needs to know.
@@ -204,18 +200,6 @@ impl Archive {
             }
             (read, _) => self.break_if_damaged(id, read).await,
         }
-    }
-
-    /// Breaks a chain in which another history was found, and marks for all readers where it ends: at the last moment that every partition has
-    /// stored without meeting that history.
-    pub async fn leave_fork(&self, chain: &Chain) -> Result<(), ArchiveError> {
-        let statuses = self.ask_all(chain.table, &ShowArchive).await?;
-        let settled =
-            statuses.iter().filter_map(|status| status.chains.get(&chain.id)).map(|cursor| cursor.log.settled_ms);
-        let mark = format!("{}{:014}", Folder::from(chain).forked(), settled.min().unwrap_or(0));
-        self.store.objects.put(&mark, Default::default()).await?;
-        tracing::warn!(table = chain.table_name, chain = %chain.id, "a chain is broken, as {FORKED}");
-        self.change_chain((chain.table, chain.id), ChainChange::Break { reason: FORKED.to_owned() }).await
     }
 
     /// Passes an outcome on. If it says that files of a chain are damaged, the chain is broken first: it would promise what it has not.

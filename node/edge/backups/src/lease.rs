@@ -72,6 +72,8 @@ struct Unlisted {
 pub(crate) struct LeaseObserver {
     state: LeaseState,
     unlisted: Option<Unlisted>,
+    /// Rises whenever the file does not list this process, because another cluster may then write to the archive.
+    pub(crate) epoch: u64,
 }
 
 impl LeaseObserver {
@@ -92,6 +94,7 @@ impl LeaseObserver {
                 (unlisted.state(Duration::from_millis(file.duration_ms), now), Some(unlisted))
             }
         };
+        self.epoch += u64::from(self.state != LeaseState::Held);
         self.state
     }
 
@@ -237,6 +240,16 @@ mod tests {
         read(&mut observer, 0, 2, 0);
         observer.restart_wait(Duration::from_secs(100));
         assert_eq!([119, 120].map(|second| read(&mut observer, second, 2, 0)), [Waiting, Free]);
+    }
+
+    #[test]
+    fn the_epoch_changes_only_when_the_lease_is_lost() {
+        let mut observer = LeaseObserver::default();
+        let epochs = [OWN, OWN, 2, OWN].map(|session| {
+            read(&mut observer, 0, session, 0);
+            observer.epoch
+        });
+        assert_eq!(epochs, [0, 0, 1, 1]);
     }
 
     #[test]

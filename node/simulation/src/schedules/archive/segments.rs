@@ -1,6 +1,6 @@
 //! What a partition's leader stores of its changes, and what it makes of segments that others have stored.
 
-use super::story::{KEYS, Story, Told, ensure, small, tell};
+use super::story::{KEYS, Story, Told, ensure, same, small, tell};
 use crate::{
     schedules::{
         Played,
@@ -13,13 +13,13 @@ use crate::{
 use serde_json::json;
 use stator_api::Operation as Api;
 use stator_archive::{Folder, ItemChange, Keyring, Segment, encode_changes};
-use stator_backups::{ChainKey, Settings, Store};
+use stator_backups::{ChainKey, Settings, Store, has_diverged};
 use stator_catalog::archive::Chain;
 use stator_cluster::Consistency;
 use stator_item::{PartitionId, Token};
 use stator_partition::archive::{LogProgress, ReadChanges};
 use stator_workloads::backup_wire::BackupCall;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -43,6 +43,13 @@ impl Files {
 
     async fn segments(&self, partition: PartitionId) -> Vec<Segment> {
         self.store.segments(&self.folder, partition.0, None).await.expect("the store lists")
+    }
+
+    /// The keys of all files of the chain.
+    fn keys(&self, story: &Story<'_>) -> BTreeSet<String> {
+        let prefixes = [self.folder.data(), self.folder.manifests()];
+        let keys = story.stores.archive.contents().into_keys();
+        keys.filter(|key| prefixes.iter().any(|prefix| key.starts_with(prefix))).collect()
     }
 
     /// The chain's cursor in each partition.
@@ -232,6 +239,25 @@ async fn meet(story: &mut Story<'_>, others: &[Other], is_fork: bool) -> Told {
     Ok(())
 }
 
+/// Restarts the cluster with these segments in one partition, and with `writes` before and after the restart. Waits for
+/// another chain, and returns the old one with the keys that it had before the restart.
+async fn restart_with(story: &mut Story<'_>, others: &[Other], writes: i64) -> Told<(Files, BTreeSet<String>)> {
+    story.recover().await?;
+    is_stored(story).await?;
+    let files = Files::of(story);
+    story.stores.trouble(|call| call.is_write.then_some(Trouble::Away));
+    story.write(writes).await?;
+    for other in others {
+        plant(story, &files, *other).await?;
+    }
+    let before = files.keys(story);
+    story.start_all_again(0).await?;
+    story.stores.heal();
+    story.write(writes).await?;
+    story.until("another chain", |story| story.chains().iter().any(|chain| chain.id > files.chain.id)).await?;
+    Ok((files, before))
+}
+
 pub(in crate::schedules) fn forks(seed: u64) -> Played {
     tell(seed, Settings { dropped_kept_for: 10 * SECOND, ..small() }, async |story| {
         sleep(20 * SECOND).await;
@@ -247,14 +273,26 @@ pub(in crate::schedules) fn forks(seed: u64) -> Played {
         ] {
             meet(story, others, is_fork).await?;
         }
-        // A cluster that has gone back to older data finds it out at its start, also if nobody writes.
-        story.recover().await?;
-        is_stored(story).await?;
-        let files = Files::of(story);
-        plant(story, &files, Other::Beyond).await?;
-        story.start_all_again(0).await?;
-        story.until("another chain", |story| story.chains().iter().any(|chain| chain.id > files.chain.id)).await?;
+        // Segments that contradict each other are marked, even if their writers stopped before they noticed.
+        let (forked, _) = restart_with(story, &[Other::True(0, 1), Other::Changed(0, 1)], KEYS).await?;
+        let mark = forked.store.forked_ms(&forked.folder).await.map_err(|error| error.to_string())?;
+        ensure(mark.is_some(), || "a fork is not marked after a restart".to_owned())?;
+        // A cluster that is only behind notices that at its start, also if nobody writes, and changes no file.
+        let mut diverged = Vec::new();
+        for (others, writes) in [(&[Other::Beyond][..], 0), (&[Other::True(0, 1), Other::Changed(0, 4)], KEYS)] {
+            let (files, before) = restart_with(story, others, writes).await?;
+            let is_diverged = story.chains().iter().any(|chain| chain.id == files.chain.id && has_diverged(chain));
+            ensure(is_diverged, || format!("{others:?} do not count as diverged: {:?}", story.chains()))?;
+            diverged.push((files, before));
+        }
         story.call(BackupCall::Recovery { enabled: false }).await?;
-        story.until("the end of all chains", |story| story.chains().is_empty()).await
+        story.until("the end of all chains", |story| story.chains().is_empty()).await?;
+        for (files, before) in diverged {
+            same("the files of a diverged chain", &files.keys(story), &before)?;
+            for key in before {
+                files.store.objects.delete(&key).await.map_err(|error| error.to_string())?;
+            }
+        }
+        Ok(())
     })
 }
