@@ -51,7 +51,7 @@ impl Regions {
 }
 
 impl Consumer for Regions {
-    const NAME: &'static str = "regions";
+    const NAME: &'static str = stator_regions::REPLICATION_CONSUMER;
     type Unit = RegionId;
     type Error = SendError;
 

@@ -101,6 +101,7 @@ impl Sender<'_> {
                 self.save().await?;
             }
             if !more {
+                self.led.set_error(None);
                 self.tell_watermark().await?;
             }
             if !more && !self.wait().await? {
@@ -183,6 +184,7 @@ impl Sender<'_> {
         let timeout = TIMEOUT_MAX.min(TIMEOUT_MIN + Duration::from_secs((permit.bytes / SLOW_LINK_BYTES) as u64));
         let begun = self.elapsed();
         let answer = self.call(&Message::Merge { group: self.group, items: items.to_vec() }, timeout).await;
+        self.led.set_error(answer.as_ref().err().map(ToString::to_string));
         match &answer {
             Ok(_) => permit.answered(self.elapsed().saturating_sub(begun)),
             Err(SendError::Region(RegionError::TimedOut(_) | RegionError::Unreachable(..))) => permit.lost(),

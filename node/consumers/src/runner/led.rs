@@ -92,4 +92,9 @@ impl Led {
     pub fn note_backlog(&self, count: u64, oldest_ms: Option<u64>) {
         self.replica.backlogs.note(self.unit.0, self.unit.1, Backlog { count, oldest_ms });
     }
+
+    /// Records why the unit cannot deliver its changes, for `stator status`. `None`: it delivers again.
+    pub fn set_error(&self, error: Option<String>) {
+        self.replica.backlogs.set_error(self.unit.0, self.unit.1, error);
+    }
 }

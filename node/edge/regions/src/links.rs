@@ -8,6 +8,7 @@ use crate::{
     meeting,
     messages::{Answer, Message},
     metrics::Metrics,
+    replica_health::ReplicaFailures,
     requests::{ClientEdge, FORWARDED_MAX},
     service::RegionService,
     split_tables::SplitTables,
@@ -61,8 +62,9 @@ pub struct Links {
     /// Places of clients' requests on their way to other regions.
     pub(crate) forwarded: Semaphore,
     pub(crate) split_tables: Mutex<SplitTables>,
+    pub(crate) replica_failures: Mutex<ReplicaFailures>,
     /// The names of the regions that did not answer this node's last meetings, each with the latest error.
-    unreachable: Mutex<BTreeMap<String, String>>,
+    pub(crate) unreachable: Mutex<BTreeMap<String, String>>,
 }
 
 impl Links {
@@ -72,9 +74,17 @@ impl Links {
         node.regions().serve(Arc::new(service.clone()));
         network.serve(Service::Conflicts, service.conflicts.clone());
         let (metrics, forwarded) = (Metrics::new(registry), Semaphore::new(FORWARDED_MAX));
-        let (split_tables, unreachable) = (Mutex::default(), Mutex::default());
-        let links =
-            Arc::new(Links { node: node.clone(), network, service, metrics, forwarded, split_tables, unreachable });
+        let (split_tables, replica_failures, unreachable) = (Mutex::default(), Mutex::default(), Mutex::default());
+        let links = Arc::new(Links {
+            node: node.clone(),
+            network,
+            service,
+            metrics,
+            forwarded,
+            split_tables,
+            replica_failures,
+            unreachable,
+        });
         node.run("split tables", links.clone().watch_split_tables());
         node.run("links", links.clone().follow());
         node.run("meetings", links.clone().meet_all());

@@ -14,6 +14,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How long the partitions may take. The sender waits a little longer.
 const MERGE_MAX: Duration = Duration::from_secs(5);
+/// Senders of other releases recognize the refusal by this text, so it must not change.
+pub(crate) const NO_REPLICA: &str = "the global table has no replica here, or none in the sender's region";
 
 /// Items of one partition, with their places in the message.
 #[derive(Default)]
@@ -36,7 +38,7 @@ impl Part {
 }
 
 fn no_replica() -> Answer {
-    Answer::Refused("the global table has no replica here, or none in the sender's region".to_owned())
+    Answer::Refused(NO_REPLICA.to_owned())
 }
 
 fn bytes(item: &ItemVersion) -> usize {

@@ -27,6 +27,7 @@ pub(crate) struct Metrics {
     clock_ahead_seconds: Family<RegionLabel, Gauge<f64, AtomicU64>>,
     forwarded_requests: Family<RegionLabel, Counter>,
     forwarded_requests_failed: Family<RegionLabel, Counter>,
+    pub failing_replicas: Gauge,
     /// The names under which something was noted.
     shown: Mutex<BTreeSet<String>>,
 }
@@ -48,6 +49,8 @@ impl Metrics {
                 .metric("forwarded_requests", "Requests that the region answered, as clients had signed them for it"),
             forwarded_requests_failed: registry
                 .metric("forwarded_requests_failed", "Such requests to which it gave no answer"),
+            failing_replicas: registry
+                .metric("failing_replicas", "ACTIVE replicas in other regions that do not accept this node's writes"),
             shown: Mutex::default(),
         }
     }

@@ -26,17 +26,21 @@ impl Backlog {
 
 /// The backlogs of one partition, by the consumer's name and the number of its unit, such as an index.
 #[derive(Debug, Default)]
-pub struct Backlogs(Mutex<BTreeMap<(&'static str, u128), Backlog>>);
+pub struct Backlogs {
+    backlogs: Mutex<BTreeMap<(&'static str, u128), Backlog>>,
+    /// The latest error of each unit that cannot deliver its changes.
+    errors: Mutex<BTreeMap<(&'static str, u128), String>>,
+}
 
 impl Backlogs {
     /// Adds an empty backlog for a consumer that has begun to work here.
     pub fn begin(&self, consumer: &'static str, unit: u128) {
-        self.0.lock().entry((consumer, unit)).or_default();
+        self.backlogs.lock().entry((consumer, unit)).or_default();
     }
 
     /// Sets a backlog. If `noted` has changes but not the time of the oldest one, the time from before is kept.
     pub fn note(&self, consumer: &'static str, unit: u128, noted: Backlog) {
-        let mut backlogs = self.0.lock();
+        let mut backlogs = self.backlogs.lock();
         let backlog = backlogs.entry((consumer, unit)).or_default();
         let oldest_ms = noted.oldest_ms.or(backlog.oldest_ms).filter(|_| noted.count > 0);
         *backlog = Backlog { count: noted.count, oldest_ms };
@@ -44,13 +48,29 @@ impl Backlogs {
 
     /// Removes the backlog of a consumer that does not work here any more: another replica leads, or its unit was deleted.
     pub fn forget(&self, consumer: &'static str, unit: u128) {
-        self.0.lock().remove(&(consumer, unit));
+        self.backlogs.lock().remove(&(consumer, unit));
+        self.set_error(consumer, unit, None);
+    }
+
+    /// Records why a unit cannot deliver its changes. `None`: it delivers again.
+    pub fn set_error(&self, consumer: &'static str, unit: u128, error: Option<String>) {
+        let mut errors = self.errors.lock();
+        match error {
+            Some(error) => errors.insert((consumer, unit), error),
+            None => errors.remove(&(consumer, unit)),
+        };
+    }
+
+    /// The errors of one consumer, by unit.
+    pub fn errors(&self, consumer: &'static str) -> Vec<(u128, String)> {
+        let errors = self.errors.lock();
+        errors.range((consumer, 0)..=(consumer, u128::MAX)).map(|((_, unit), error)| (*unit, error.clone())).collect()
     }
 
     /// The sum of the backlogs of each consumer that works here.
     pub fn by_consumer(&self) -> BTreeMap<&'static str, Backlog> {
         let mut all: BTreeMap<&'static str, Backlog> = BTreeMap::new();
-        for ((consumer, _), backlog) in self.0.lock().iter() {
+        for ((consumer, _), backlog) in self.backlogs.lock().iter() {
             let sum = all.entry(consumer).or_default();
             *sum = sum.and(*backlog);
         }
@@ -59,7 +79,7 @@ impl Backlogs {
 
     /// The backlogs of one consumer, by unit.
     pub fn of(&self, consumer: &'static str) -> Vec<(u128, Backlog)> {
-        let backlogs = self.0.lock();
+        let backlogs = self.backlogs.lock();
         backlogs.range((consumer, 0)..=(consumer, u128::MAX)).map(|((_, unit), backlog)| (*unit, *backlog)).collect()
     }
 }
@@ -86,6 +106,17 @@ mod tests {
         backlogs.forget("indexes", 2);
         assert_eq!(age_ms(200), Some((0, 0)));
         assert_eq!(backlogs.of("triggers"), [(1, Backlog { count: 1, oldest_ms: Some(20) })]);
+    }
+
+    #[test]
+    fn error_is_kept_until_its_unit_delivers_or_is_forgotten() {
+        let backlogs = Backlogs::default();
+        for (consumer, unit) in [("a", 1), ("b", 1), ("b", 2), ("b", 3)] {
+            backlogs.set_error(consumer, unit, Some("refused".to_owned()));
+        }
+        backlogs.set_error("b", 1, None);
+        backlogs.forget("b", 2);
+        assert_eq!(backlogs.errors("b"), [(3, "refused".to_owned())]);
     }
 
     #[test]

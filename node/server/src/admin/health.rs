@@ -31,8 +31,9 @@ pub(super) struct ClusterHealth {
     missing: BTreeSet<NodeId>,
 }
 
-/// Answers requests for this node's report from now on.
+/// Starts this node's periodic checks, and answers requests for its report from now on.
 pub fn serve_health(admin: &Arc<Administration>) {
+    admin.links.watch_replicas();
     // Weak, because the node keeps the check and this service keeps the node.
     let weak = Arc::downgrade(admin);
     let check: health::HealthCheck = Box::new(move |probe| {
@@ -67,7 +68,7 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
     });
     let without_majority = NoMajority::seen_by(&admin.node).unwrap_or_default().groups;
     NodeHealth {
-        warnings: own_warnings(admin),
+        warnings: [own_warnings(admin), admin.links.replica_warnings(&catalog)].concat(),
         lacks_archive: Accelerated(&catalog).stores(admin.node.id()).then_some(admin.archive.is_default),
         unreachable_regions: admin.links.unreachable().into_iter().collect(),
         silent_nodes_ms: silent.map(|(node, ago)| (node.0, ago.as_millis() as u64)).collect(),
@@ -111,6 +112,9 @@ impl ClusterHealth {
     /// one.
     pub fn warnings(&self, alive: &BTreeSet<NodeId>) -> Vec<String> {
         let mut warnings: Vec<String> = self.reports.values().flat_map(|report| report.warnings.clone()).collect();
+        // Several nodes may report the same replica of a global table.
+        let mut seen = BTreeSet::new();
+        warnings.retain(|warning| seen.insert(warning.clone()));
         let mut regions: BTreeMap<&String, (BTreeSet<NodeId>, &String)> = BTreeMap::new();
         for (node, report) in &self.reports {
             for (region, error) in &report.unreachable_regions {

@@ -25,6 +25,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 pub(super) const READ_BYTES_MAX: u64 = 3 << 20;
 /// Most partitions in one digest. They are read in turn.
 const PARTITIONS_MAX: usize = 64;
+/// Coordinators of other releases recognize the refusal by this text, so it must not change.
+pub(super) const UNKNOWN_TABLE: &str = "it has no replica of the table";
 
 pub(crate) async fn answer_region(node: &Arc<Node>, from: RegionId, request: Request) -> Answer {
     let answered = async {
@@ -40,7 +42,7 @@ fn admit(node: &Node, from: RegionId, request: &Request) -> Result<(TableId, Vec
         return Err("its release computes tokens or digests differently: run the same release in all regions".into());
     }
     let catalog = node.catalog();
-    let (table, global) = global_table::table_of(&catalog, request.group).ok_or("it has no replica of the table")?;
+    let (table, global) = global_table::table_of(&catalog, request.group).ok_or(UNKNOWN_TABLE)?;
     let regions: Vec<RegionId> = active_replicas(&catalog, table)?.into_iter().map(|(region, _)| region).collect();
     if global.version() != request.replicas_version || !regions.contains(&from) {
         return Err("it does not know of the same replicas yet".to_owned());

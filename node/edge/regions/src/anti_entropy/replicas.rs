@@ -2,10 +2,13 @@
 
 use super::{
     PassError,
-    answer::answer,
+    answer::{UNKNOWN_TABLE, answer},
     protocol::{Delivery, Question, Request, Response},
 };
-use crate::messages::{Answer, Message};
+use crate::{
+    messages::{Answer, Message},
+    replica_health::MISSING_REPLICA_ADVICE,
+};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use stator_catalog::{Catalog, ReplicaStatus, anti_entropy::ANTI_ENTROPY_FORMAT};
@@ -94,6 +97,9 @@ impl<'a> Replicas<'a> {
         let body = stator_format::encode(&Message::AntiEntropy(Box::new(request)), 256).into();
         match stator_format::decode(&self.call(region, body).await?) {
             Ok(Answer::AntiEntropy(response)) => Ok(*response),
+            Ok(Answer::Refused(reason)) if reason == UNKNOWN_TABLE => {
+                Err(self.failure(region, format!("has no replica of the table. {MISSING_REPLICA_ADVICE}")))
+            }
             Ok(Answer::Refused(reason)) => Err(self.failure(region, format!("cannot answer: {reason}"))),
             Ok(_) | Err(_) => Err(self.unexpected(region)),
         }

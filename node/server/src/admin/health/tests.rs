@@ -46,6 +46,13 @@ fn the_problems_of_one_node_are_warnings_of_the_cluster() {
 }
 
 #[test]
+fn a_warning_that_several_nodes_report_is_shown_once() {
+    let mut cluster = health(|report| report.warnings.push("own".into()));
+    cluster.reports.values_mut().for_each(|report| report.warnings.push("replica".into()));
+    assert_eq!(cluster.warnings(&nodes(&[1, 2, 3])), ["replica", "own"]);
+}
+
+#[test]
 fn a_lost_majority_counts_only_from_nodes_that_miss_the_same_nodes() {
     let mut cluster = health(|report| {
         report.silent_nodes_ms.insert(4, 2_000);

@@ -1,0 +1,214 @@
+//! Finds replicas that are listed as `ACTIVE` but do not accept this region's writes, for `stator status` and the log.
+//!
+//! Every node looks at the errors of its own senders. A table without writes sends nothing, so the catalog's leader
+//! also probes each replica with an empty batch, which regions of every release understand.
+
+use crate::{
+    links::Links,
+    merge::NO_REPLICA,
+    messages::{Answer, Message},
+    sharing::share,
+};
+use futures::future::join_all;
+use stator_catalog::{Catalog, GlobalTable, ReplicaStatus, global_table};
+use stator_environment::RegionError;
+use stator_item::{RegionId, TableId};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+/// The name of the consumer that sends a partition's writes to other regions. Its units are region ids.
+pub const REPLICATION_CONSUMER: &str = "regions";
+/// The fix for a replica that its region does not know. Follows a mention of that region.
+pub(crate) const MISSING_REPLICA_ADVICE: &str = "It was probably rolled back to an older disk. If it has a table of \
+    the same name, save the items that you need and delete that table. Then delete the replica and create it again \
+    with `aws dynamodb update-table --replica-updates`. See docs/global-tables.md#a-replica-does-not-accept-writes";
+
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// Shorter failures are not reported, because elections and restarts in the other region cause them.
+const REPORT_AFTER: Duration = Duration::from_secs(15);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const CONCURRENT_PROBES_MAX: usize = 8;
+const ERROR_CHARS_MAX: usize = 300;
+
+/// A table's replica in another region.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct ReplicaKey {
+    table: TableId,
+    region: RegionId,
+    /// `TableReplica::version`, so that a replica that is created again starts without a failure.
+    version: u64,
+}
+
+struct Failure {
+    /// On the elapsed clock.
+    since: Duration,
+    error: String,
+    is_reported: bool,
+}
+
+/// The replicas that failed in this node's last check.
+#[derive(Default)]
+pub(crate) struct ReplicaFailures(BTreeMap<ReplicaKey, Failure>);
+
+impl ReplicaFailures {
+    /// Records the errors of one check. Returns the replicas that are reported from now on, with their errors.
+    fn update(&mut self, errors: BTreeMap<ReplicaKey, String>, now: Duration) -> Vec<(ReplicaKey, String)> {
+        let (before, mut newly_reported) = (std::mem::take(&mut self.0), Vec::new());
+        for (key, error) in errors {
+            let (since, was_reported) = before.get(&key).map_or((now, false), |old| (old.since, old.is_reported));
+            let error: String = error.chars().take(ERROR_CHARS_MAX).collect();
+            let is_reported = now >= since + REPORT_AFTER;
+            if is_reported && !was_reported {
+                newly_reported.push((key, error.clone()));
+            }
+            self.0.insert(key, Failure { since, error, is_reported });
+        }
+        newly_reported
+    }
+
+    fn reported(&self) -> impl Iterator<Item = (ReplicaKey, &str)> {
+        self.0.iter().filter(|(_, failure)| failure.is_reported).map(|(key, failure)| (*key, failure.error.as_str()))
+    }
+}
+
+impl Links {
+    /// Checks the replicas in other regions for as long as the node runs. Call it once.
+    pub fn watch_replicas(self: &Arc<Links>) {
+        let links = self.clone();
+        self.node().run("replica health", async move {
+            loop {
+                links.node().environment().sleep(CHECK_EVERY).await;
+                links.check_replicas().await;
+            }
+        });
+    }
+
+    /// One line for each `ACTIVE` replica that keeps failing, as `problem: advice`. Other nodes may know of others.
+    pub fn replica_warnings(&self, catalog: &Catalog) -> Vec<String> {
+        let failures = self.replica_failures.lock();
+        failures.reported().filter_map(|(key, error)| warning(catalog, key, error)).collect()
+    }
+
+    async fn check_replicas(&self) {
+        let (node, catalog) = (self.node(), self.node().catalog());
+        let mut errors = self.sender_errors(&catalog);
+        if node.leads_catalog() {
+            for keys in self.all_replicas(&catalog).chunks(CONCURRENT_PROBES_MAX) {
+                let refusals = join_all(keys.iter().map(|key| self.probe(&catalog, *key))).await;
+                errors.extend(refusals.into_iter().flatten());
+            }
+        }
+        let now = node.environment().clock.elapsed();
+        let mut failures = self.replica_failures.lock();
+        for (key, error) in failures.update(errors, now) {
+            if let Some(text) = warning(&catalog, key, &error) {
+                tracing::warn!("{text}");
+            }
+        }
+        self.metrics.failing_replicas.set(failures.reported().count() as i64);
+    }
+
+    /// The key of a replica that should accept writes now. An unreachable region has one warning for all its tables.
+    fn expected_replica(&self, catalog: &Catalog, table: TableId, region: RegionId) -> Option<ReplicaKey> {
+        let is_reachable = !self.unreachable.lock().contains_key(&catalog.regions().with_id(region)?.name);
+        active_replica(catalog, table, region).filter(|_| is_reachable)
+    }
+
+    fn all_replicas(&self, catalog: &Catalog) -> Vec<ReplicaKey> {
+        let mut keys = Vec::new();
+        for (table, global) in catalog.regions().tables() {
+            keys.extend(global.replicas.keys().filter_map(|region| self.expected_replica(catalog, table, *region)));
+        }
+        keys
+    }
+
+    /// The latest errors of the senders of the partitions that this node leads.
+    fn sender_errors(&self, catalog: &Catalog) -> BTreeMap<ReplicaKey, String> {
+        let mut errors = BTreeMap::new();
+        for partition in self.node().replicas() {
+            for (unit, error) in partition.backlogs.errors(REPLICATION_CONSUMER) {
+                let Ok(region) = u32::try_from(unit).map(RegionId) else { continue };
+                if let Some(key) = self.expected_replica(catalog, partition.table_id(), region) {
+                    errors.insert(key, error);
+                }
+            }
+        }
+        errors
+    }
+
+    /// Sends an empty batch. Returns the reason if the region refuses it.
+    async fn probe(&self, catalog: &Catalog, key: ReplicaKey) -> Option<(ReplicaKey, String)> {
+        let (global, description) = (catalog.regions().table(key.table)?, catalog.table_by_id(key.table)?);
+        let empty = Message::Merge { group: global.group, items: Vec::new() };
+        let reason = match self.ask(key.region, &empty, PROBE_TIMEOUT).await {
+            Ok(Answer::Refused(reason)) | Err(RegionError::Refused(_, reason)) => reason,
+            Ok(_) | Err(_) => return None,
+        };
+        if reason == NO_REPLICA {
+            // A region that was offline may only have missed the creation of this region's replica. Tell it now, so
+            // that the next probe succeeds and nobody is advised to delete its table. The next check retries an error.
+            let _ = share(self.node(), key.region, description, GlobalTable::clone(global)).await;
+        }
+        Some((key, reason))
+    }
+}
+
+/// `None` while this region's own replica is being filled, because other regions may not know it yet.
+fn active_replica(catalog: &Catalog, table: TableId, region: RegionId) -> Option<ReplicaKey> {
+    let replica = catalog.regions().table(table)?.replicas.get(&region)?;
+    let is_active = replica.status == ReplicaStatus::Active && !global_table::is_being_filled(catalog, table);
+    is_active.then_some(ReplicaKey { table, region, version: replica.version })
+}
+
+/// `None` if the replica has been deleted since the failure.
+fn warning(catalog: &Catalog, key: ReplicaKey, error: &str) -> Option<String> {
+    let (table, region) = (catalog.table_by_id(key.table)?, catalog.regions().with_id(key.region)?);
+    let is_current = active_replica(catalog, key.table, key.region) == Some(key);
+    is_current.then(|| warning_text(&table.name, &region.name, error))
+}
+
+fn warning_text(table: &str, region: &str, error: &str) -> String {
+    let problem = format!("the replica of table {table} in region {region} does not accept writes");
+    if error.contains(NO_REPLICA) {
+        format!("{problem}: that region has no replica of the table. {MISSING_REPLICA_ADVICE}")
+    } else {
+        format!("{problem}: {error}. The writes wait here. Run `stator status` in that region")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: ReplicaKey = ReplicaKey { table: TableId(1), region: RegionId(2), version: 1 };
+
+    /// Returns how many replicas are newly reported, and how many in all.
+    fn check(failures: &mut ReplicaFailures, failing: &[ReplicaKey], seconds: u64) -> (usize, usize) {
+        let errors = failing.iter().map(|key| (*key, "refused".to_owned())).collect();
+        (failures.update(errors, Duration::from_secs(seconds)).len(), failures.reported().count())
+    }
+
+    #[test]
+    fn lasting_failure_is_logged_once_and_reported_until_a_check_succeeds() {
+        let mut failures = ReplicaFailures::default();
+        let counts = [0, 10, 15, 20].map(|seconds| check(&mut failures, &[KEY], seconds));
+        assert_eq!(counts, [(0, 0), (0, 0), (1, 1), (0, 1)]);
+        assert_eq!(check(&mut failures, &[], 25), (0, 0));
+        assert_eq!(check(&mut failures, &[KEY], 30), (0, 0), "a new failure waits again");
+    }
+
+    #[test]
+    fn replica_that_is_created_again_does_not_inherit_the_failure() {
+        let mut failures = ReplicaFailures::default();
+        check(&mut failures, &[KEY], 0);
+        assert_eq!(check(&mut failures, &[ReplicaKey { version: 3, ..KEY }], 60), (0, 0));
+    }
+
+    #[test]
+    fn warning_advises_to_create_the_replica_again_only_if_it_is_missing() {
+        let missing = warning_text("orders", "eu-west-1", &format!("the region refuses the items: {NO_REPLICA}"));
+        assert!(missing.starts_with("the replica of table orders in region eu-west-1 does not accept writes: "));
+        assert!(missing.ends_with(MISSING_REPLICA_ADVICE));
+        let other = warning_text("orders", "eu-west-1", "the disk is full");
+        assert!(other.contains("the disk is full") && !other.contains("delete"), "{other}");
+    }
+}
