@@ -68,3 +68,27 @@ def test_a_region_rolled_back_to_before_its_replica_degrades_the_status_until_th
     replicate(here, TABLE)
     assert has(there, TABLE, "before") and has(there, TABLE, "after")
     assert warnings(home.node) == ""
+
+
+def test_a_copy_of_a_running_region_is_refused_by_the_linked_region(start, tmp_path):
+    home, away = start("home", REGION), start("away", AWAY)
+    home.link(away)
+    here, there = home.cluster.client(), away.cluster.client()
+    make_table(here, TABLE)
+    replicate(here, TABLE)
+    snapshot(home, tmp_path / "copy")
+    copy = start("copy", REGION)
+    put(copy, "of the copy")
+
+    wait_until(lambda: "stator clone" in warnings(copy.node), what="the reason in the status of the copy")
+    assert "stator clone" in copy.node.log.read_text() and "may be a copy" in away.node.log.read_text()
+    assert away.cluster.metric("stator_transport_refused_region_calls_total") > 0
+
+    # The copy does not take over while the original restarts.
+    home.node.stop()
+    assert copy.linked() == {AWAY: False}
+    home.node.start().wait_ready()
+    put(home, "of the original")
+    wait_until(lambda: has(there, TABLE, "of the original"), what="the write of the original")
+    assert not has(there, TABLE, "of the copy")
+    assert away.node.ask("regions", "list")["regions"][0]["contacts"] == [home.address]

@@ -39,6 +39,7 @@ pub(crate) struct Metrics {
     lanes: [LaneMetrics; 3],
     /// Nodes that were not who they should be.
     pub refused_peers: Counter,
+    pub refused_region_calls: Counter,
 }
 
 impl Metrics {
@@ -67,6 +68,8 @@ impl Metrics {
         );
         let refused_peers =
             registry.metric("refused_peers", "Links refused because the other side was not who it should be");
+        let refused_region_calls = registry
+            .metric("refused_region_calls", "Calls refused because they may come from a copy of a linked region");
 
         let lanes = Lane::ALL.map(|lane| {
             let label = LaneLabel { lane: lane.name() };
@@ -85,7 +88,7 @@ impl Metrics {
                 disconnects: of(&disconnects),
             }
         });
-        Metrics { lanes, refused_peers }
+        Metrics { lanes, refused_peers, refused_region_calls }
     }
 
     pub fn lane(&self, lane: Lane) -> &LaneMetrics {

@@ -25,7 +25,10 @@ use prometheus_client::registry::Registry;
 use rustls_pki_types::ServerName;
 use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, RegionHandler, Service, Task};
 use stator_item::NodeId;
-use stator_proto::link::{Batch, Hello, Incarnation, link_server::LinkServer};
+use stator_proto::{
+    link::{Batch, Hello, Incarnation, link_server::LinkServer},
+    region::NodeProcess,
+};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -269,6 +272,17 @@ impl Network for TonicNetwork {
 impl Local {
     pub fn introduction(&self) -> Introduction<'_> {
         Introduction { identity: &self.identity, generation: self.generation.load(Ordering::SeqCst) }
+    }
+
+    /// This process, as linked regions know it.
+    pub fn process(&self) -> NodeProcess {
+        NodeProcess { node_id: self.identity.node.0, process_id: self.identity.process }
+    }
+
+    /// The latest process that was heard of each other node.
+    pub fn peer_processes(&self) -> Vec<NodeProcess> {
+        let heard = self.processes.incarnations().into_iter();
+        heard.map(|(node, latest)| NodeProcess { node_id: node.0, process_id: latest.process_id }).collect()
     }
 
     /// What a connection to `node` has to prove.

@@ -4,6 +4,7 @@
 //! signed its certificate, never a name. Once a region is unlinked, its connections end, and nothing more of it is handled.
 
 mod callers;
+mod fencing;
 mod meet;
 mod region;
 mod service;

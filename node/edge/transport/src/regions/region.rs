@@ -1,6 +1,6 @@
 //! One linked region: its proof, and this node's connection to one of its nodes.
 
-use super::MESSAGE_BYTES_MAX;
+use super::{MESSAGE_BYTES_MAX, fencing::Fence};
 use crate::{
     authorities::Authorities,
     dial::{Demand, dial_foreign},
@@ -36,6 +36,7 @@ pub(crate) struct Region {
     /// For handlers that work for it.
     pub room: Arc<Semaphore>,
     pub unlinked: CancellationToken,
+    pub(super) fence: Fence,
 }
 
 type Connecting = Shared<oneshot::Receiver<Result<Channel, String>>>;
@@ -45,6 +46,8 @@ type Connecting = Shared<oneshot::Receiver<Result<Channel, String>>>;
 struct Way {
     /// Tried in this order: the one that worked last comes first.
     contacts: Vec<String>,
+    /// The same addresses in the catalog's order, which all nodes share: the newest comes first.
+    linked_addresses: Vec<String>,
     connection: Option<Connecting>,
     /// Of the connection: tells late news of an old one.
     number: u64,
@@ -64,6 +67,7 @@ impl Region {
             way: Mutex::default(),
             room: Arc::new(Semaphore::new(HANDLERS_MAX)),
             unlinked,
+            fence: Fence::default(),
         })
     }
 
@@ -84,12 +88,18 @@ impl Region {
     /// Those that are known keep their order. A new one may be tried at once.
     pub fn set_contacts(&self, mut contacts: Vec<String>) {
         let mut way = self.way.lock();
+        way.linked_addresses.clone_from(&contacts);
         way.contacts.retain(|known| contacts.contains(known));
         contacts.retain(|contact| !way.contacts.contains(contact));
         if !contacts.is_empty() {
             way.contacts.append(&mut contacts);
             way.retry_at = Duration::ZERO;
         }
+    }
+
+    /// The region's addresses, the newest first.
+    pub fn linked_addresses(&self) -> Vec<String> {
+        self.way.lock().linked_addresses.clone()
     }
 
     /// Sends a message to some node of the region.
@@ -109,13 +119,18 @@ impl Region {
             unreachable(reason)
         };
         let channel = connected.map_err(lost)?;
-        let mut request = Request::new(Message { body });
+        let mut request = Request::new(Message { body, sender: Some(local.process()) });
         request.set_timeout(deadline.saturating_sub(clock.elapsed() - begun));
         let mut client = RegionClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         match client.call(request).await {
             Ok(answer) => {
+                let Message { body, sender } = answer.into_inner();
+                // A write that only the copy has received must not count as delivered.
+                if sender.is_some_and(|process| self.fence.is_duplicate(&process)) {
+                    return Err(lost("a copy of it answers at one of its addresses: stop the copy".to_owned()));
+                }
                 self.way.lock().failures = 0;
-                Ok(answer.into_inner().body)
+                Ok(body)
             }
             Err(status) => {
                 let is_over = clock.elapsed() - begun >= deadline;
@@ -156,12 +171,17 @@ impl Region {
         Ok((way.number, connected))
     }
 
+    /// Opens a new connection to any node of the region at `address`. The caller sets the timeout.
+    pub async fn dial(&self, address: &str) -> io::Result<Channel> {
+        let any_name = ServerName::try_from("node.stator").map_err(io::Error::other)?;
+        let demand = Demand(self.client.read().clone(), any_name);
+        dial_foreign(demand, address).await
+    }
+
     async fn dial_any(&self, local: &Local, contacts: Vec<String>) -> Result<Channel, String> {
-        let any_name = ServerName::try_from("node.stator").map_err(|error| error.to_string())?;
         let mut reasons = Vec::new();
         for contact in contacts {
-            let demand = Demand(self.client.read().clone(), any_name.clone());
-            match local.environment.timeout(CONNECT_MAX, dial_foreign(demand, &contact)).await {
+            match local.environment.timeout(CONNECT_MAX, self.dial(&contact)).await {
                 Some(Ok(channel)) => {
                     self.way.lock().contacts.sort_by_key(|known| *known != contact);
                     return Ok(channel);

@@ -97,7 +97,9 @@ async fn linked_regions_speak_both_ways_and_each_knows_who_asks() {
 async fn a_linked_region_may_neither_join_nor_be_a_node() {
     let (us, _eu) = linked().await;
     let channel = connection(&us, &FOREIGN).await;
-    let asked = RegionClient::new(channel.clone()).call(Message { body: Bytes::from_static(b"hello") }).await;
+    // Without a sender, as an older release calls.
+    let asked =
+        RegionClient::new(channel.clone()).call(Message { body: Bytes::from_static(b"hello"), sender: None }).await;
     assert!(asked.is_ok(), "it is a node of the region: {asked:?}");
 
     let request = JoinRequest { token: "open sesame".to_owned(), ..JoinRequest::default() };
@@ -157,6 +159,31 @@ async fn a_region_is_found_by_any_of_its_contacts() {
     assert!(reason.contains("belongs to another cluster") && reason.contains(&gone), "{reason}");
     eu.network.link(vec![address(US, &AUTHORITY, &[&eu.address, &gone, &us.address])]);
     assert!(ask(&eu, US, "hello").await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_a_running_region_is_refused_and_its_answers_are_ignored() {
+    let (us, eu) = linked().await;
+    let copy = foreign(1).start().await;
+    copy.network.link(vec![address(US, &AUTHORITY, &[&us.address])]);
+    Regions::serve(&*copy.network, Arc::new(Greeter));
+    let reason = unreachable(&copy, US).await;
+    assert!(reason.contains(&eu.address) && reason.contains("stator clone"), "{reason}");
+    assert_eq!(us.network.local.metrics.refused_region_calls.get(), 1);
+    ask(&eu, US, "hello").await.expect("the original is served");
+
+    us.network.link(vec![address(EU, &FOREIGN, &[&copy.address])]);
+    let reason = unreachable(&us, EU).await;
+    assert!(reason.starts_with("a copy of it answers"), "{reason}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_region_that_has_moved_to_other_addresses_is_served() {
+    let (us, eu) = linked().await;
+    eu.network.stop(AMPLE).await;
+    let moved = foreign(1).start().await;
+    moved.network.link(vec![address(US, &AUTHORITY, &[&us.address])]);
+    ask(&moved, US, "hello").await.expect("nobody answers at the old address");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -59,6 +59,9 @@ async fn no_call_fails_while_the_authority_is_replaced_and_the_former_one_proves
 async fn a_region_replaces_its_authority_and_is_spoken_with_all_the_time() {
     let ((us, eu), new) = (linked().await, authority());
     let thief = foreign(2).start().await;
+    // A region's node is served only if the nodes at the linked addresses know it.
+    thief.introduce(&eu);
+    thief.reach(1).await;
     thief.network.link(vec![address(US, &AUTHORITY, &[&us.address])]);
     let speak = async || {
         assert!(ask(&us, EU, "hello").await.is_ok());
