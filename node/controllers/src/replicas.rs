@@ -356,7 +356,11 @@ fn replicates(global: &GlobalTable, own: RegionId) -> Vec<Replicate> {
     let lost: BTreeSet<RegionId> =
         global.replicas.keys().copied().filter(has_left).chain(global.lost.clone()).collect();
     let replicate = |version, to| Replicate { version, region, to, lost: lost.clone() };
-    let first = (before != to).then(|| replicate(version - 1, before));
+    let restarts = before != to;
+    // An empty set would make partitions drop their tombstones and write none until the second command, although the
+    // new replica may have the deleted items already. So this region stands in as a receiver. Nothing is sent to it.
+    let before = if before.is_empty() { BTreeSet::from([own]) } else { before };
+    let first = restarts.then(|| replicate(version - 1, before));
     first.into_iter().chain([replicate(version, to)]).collect()
 }
 

@@ -110,3 +110,11 @@ fn partitions_treat_a_replica_that_was_deleted_or_is_created_again_as_lost() {
         assert_eq!((to, lost), (BTreeSet::from([RegionId(2)]), BTreeSet::from([RegionId(3)])));
     }
 }
+
+#[test]
+fn restarting_the_copy_to_the_only_other_replica_never_leaves_partitions_without_receivers() {
+    let mut table = global(&[(1, ReplicaStatus::Active), (2, ReplicaStatus::Creating), (3, ReplicaStatus::Gone)]);
+    table.replicas.get_mut(&RegionId(2)).expect("it is there").version = 3;
+    let receivers: Vec<_> = replicates(&table, RegionId(1)).into_iter().map(|replicate| replicate.to).collect();
+    assert_eq!(receivers, [BTreeSet::from([RegionId(1)]), BTreeSet::from([RegionId(2)])]);
+}

@@ -56,7 +56,8 @@ pub struct Replicate {
     pub version: u64,
     /// This cluster.
     pub region: RegionId,
-    /// The others. None: from now on the table lies in this region alone.
+    /// The others. None: from now on the table lies in this region alone, and its tombstones are dropped. Only `region`
+    /// itself: there is no receiver for the moment, but the tombstones stay.
     pub to: BTreeSet<RegionId>,
     /// Regions that have left. Some of their writes may have reached only some of the others, so these copy all their
     /// items to each other.

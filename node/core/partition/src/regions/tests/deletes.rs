@@ -150,3 +150,15 @@ fn a_read_says_where_to_go_on_among_many_tombstones_that_are_needed() {
     let expected = OldTombstones { row_keys: Vec::new(), next: Some(numbered(20_000).into()) };
     assert_eq!(ask(&leader, ReadOldTombstones { after: Bytes::new() }), expected);
 }
+
+#[test]
+fn a_copy_that_restarts_with_the_own_region_as_placeholder_has_all_deletes() {
+    let mut leader = with_tombstone();
+    tell(&mut leader, lies_in(2, &[OWN], &[ONE, OTHER]));
+    write_at(&mut leader, 3_000, "delete a=2");
+    assert!(old(&leader).is_empty());
+    tell(&mut leader, lies_in(3, &[ONE], &[ONE, OTHER]));
+    let mut items = ask(&leader, next_for(ONE)).items;
+    items.sort_by_key(|item| item.version);
+    assert_eq!(items, [written("delete a=1", 2_000, OWN), written("delete a=2", 3_000, OWN)]);
+}
