@@ -346,21 +346,14 @@ impl Part for Regions {
         self.region().map(|_| TOMBSTONES)
     }
 
-    /// Each half copies what is left of a copy. What was changed until now, the partition that is split sends.
+    /// Both halves continue a copy at the same row key, each within its own tokens. A half whose items are all copied
+    /// may still have tombstones to copy. What was changed until now, the partition that is split sends.
     fn split(&self, at: &Split) -> (Regions, Regions) {
-        let half = |copied: &dyn Fn(&Backfill) -> Backfill| {
-            let regions = self.0.as_deref().map(|regions| {
-                let of_half = |sent: &SentTo| SentTo {
-                    cursor: at.progress.last_change,
-                    copied: copied(&sent.copied),
-                    ..sent.clone()
-                };
-                let sent = regions.sent.iter().map(|(region, sent)| (*region, of_half(sent))).collect();
-                Arc::new(InRegions { sent, ..regions.clone() })
-            });
-            Regions(regions)
-        };
-        (half(&|copied| copied.split(at).0), half(&|copied| copied.split(at).1))
+        let mut half = self.clone();
+        for sent in half.0.iter_mut().flat_map(|regions| Arc::make_mut(regions).sent.values_mut()) {
+            sent.cursor = at.progress.last_change;
+        }
+        (half.clone(), half)
     }
 }
 

@@ -137,7 +137,8 @@ fn each_of_cursor_watermark_and_copy_moves_by_itself_and_only_forward() {
     assert_eq!(shown, [status(ONE, true, 2, 4_000), status(OTHER, false, 3, 5_000)]);
     assert_eq!([(0, 2), (0, 3), (1, 2)].map(|(at, up_to)| shown[at].has(SequenceNumber(up_to))), [true, false, false]);
     let of_halves = halves(&leader, Token::MIN).map(|half| half.regions.sent_to(OTHER).cloned().unwrap());
-    assert_eq!(of_halves, [Backfill::Done, some].map(|copied| SentTo { cursor: SequenceNumber(4), copied, ..begun }));
+    let expected = SentTo { cursor: SequenceNumber(4), copied: some, ..begun };
+    assert_eq!(of_halves, [expected.clone(), expected], "the left half still has its tombstones to copy");
 }
 
 #[test]
