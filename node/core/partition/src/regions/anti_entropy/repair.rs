@@ -1,5 +1,5 @@
 //! The writes of anti-entropy. A repair replaces only an older version. Resolutions and drops apply only to the version
-//! that the pass saw. So a delayed or repeated command cannot undo a client's write.
+//! that the pass saw. So a delayed or repeated command cannot undo a client's write in this region.
 
 use super::{digest::Tombstone, not_replicated, versions::KEYS_MAX};
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
         written_rows,
     },
     parts::PartChange,
-    regions::{DropTombstones, MERGE_BYTES_MAX, RegionsChange, tombstones, version_of},
+    regions::{DropTombstones, MERGE_BYTES_MAX, RegionsChange, expiry_version, tombstones, version_of},
     reply::{Refusal, Reply},
     rows::ReadError,
 };
@@ -113,9 +113,12 @@ fn repair(turn: &Turn<'_>, reading: &mut Reading<'_>, items: &[ItemRepair]) -> R
             RepairAction::Replace { version, .. } if replaced == Timestamp::MIN || stored >= *version => continue,
             RepairAction::Replace { version, item } => (*version, item.clone()),
             RepairAction::Resolve(_) if stored != *expected => continue,
-            RepairAction::Resolve(resolution) => {
-                let kept = old.as_ref().filter(|_| *resolution == Resolution::Keep);
-                (reading.version(turn.timestamp, replaced), kept.map(|image| image.encoded().clone()))
+            // Like an expiry, this loses to any client's write that is still in flight from another region.
+            RepairAction::Resolve(Resolution::Delete) => (expiry_version(replaced, own), None),
+            // An item must not have a version below the watermarks: it could arrive after the tombstone of a later
+            // delete was dropped, and a copy that replaces change records would skip it.
+            RepairAction::Resolve(Resolution::Keep) => {
+                (reading.version(turn.timestamp, replaced), old.as_ref().map(|image| image.encoded().clone()))
             }
         };
         // A `ReadError` would stop this replica, but the damage is in another region's bytes.

@@ -222,13 +222,25 @@ fn repair_replaces_an_item_that_expired_after_the_pass_saw_it() {
 fn resolution_is_a_new_write_of_this_region_and_happens_once() {
     for (resolution, is_kept) in [(Resolution::Keep, true), (Resolution::Delete, false)] {
         let mut leader = partition();
+        let wall_ms = if is_kept { leader.now_ms } else { 500 };
         merge(&mut leader, 1, 500, Some(1));
         tell(&mut leader, repair(1, 500, RepairAction::Resolve(resolution)));
         let StoredVersion { version, content } = stored(&leader, 1).expect("there is an item or a tombstone");
-        assert_eq!((version.wall_ms, version.node), (leader.now_ms, OWN.0));
+        assert_eq!((version.wall_ms, version.node), (wall_ms, OWN.0));
         assert_eq!(content.and_then(|content| content.item), is_kept.then(|| put("put a=1 x=1").item));
         assert!(changes_nothing(&mut leader, repair(1, 500, RepairAction::Resolve(resolution))));
     }
+}
+
+#[test]
+fn resolution_to_delete_loses_to_an_earlier_write_that_was_still_in_flight() {
+    let (mut leader, mut writer) = (partition(), partition());
+    merge(&mut leader, 1, 500, Some(1));
+    tell(&mut leader, repair(1, 500, RepairAction::Resolve(Resolution::Delete)));
+    for region in [&mut leader, &mut writer] {
+        merge(region, 1, 501, Some(2));
+    }
+    assert_eq!(stored(&leader, 1), stored(&writer, 1));
 }
 
 #[test]
