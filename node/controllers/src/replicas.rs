@@ -270,7 +270,7 @@ impl Replicas {
             let since = leaving.since;
             self.memory.lock().leaving.insert(table, Leaving { since, last_changes: Some(last_changes) });
         }
-        if !is_delivered {
+        if !is_delivered || awaits_deleting_replica(global, own) {
             return Ok(());
         }
         if let Err(error) = self.share_before_leaving(table, own, global).await {
@@ -372,6 +372,12 @@ fn is_made_again(global: &GlobalTable, region: RegionId) -> bool {
 /// Whether this region's replica is to go, or to leave the group.
 fn leaves(global: &GlobalTable, own: RegionId) -> bool {
     global.is_deleting(own) || global.is(own, &ReplicaStatus::Disassociating)
+}
+
+/// Whether a disassociation has to wait for a replica that is being deleted. That replica may have writes that it has
+/// not delivered, and this region would refuse them once it has left.
+fn awaits_deleting_replica(global: &GlobalTable, own: RegionId) -> bool {
+    global.is(own, &ReplicaStatus::Disassociating) && global.partners(own).any(|region| global.is_deleting(region))
 }
 
 /// Whether that is so of what all partitions, by their places, have sent to a region.

@@ -150,6 +150,8 @@ schedules! {
     REGION_EMPTY_REPLICA = "region-empty-replica", crate::regions::troubles::divergence::empty_replica;
     /// A sender's session ends right after it has announced a watermark.
     REGION_WATERMARK = "region-watermark", crate::regions::troubles::divergence::watermark;
+    /// A replica is disassociated while the other one is being deleted and has undelivered writes.
+    REGION_DISASSOCIATES = "region-disassociates", crate::regions::troubles::divergence::disassociates_during_deletion;
     /// Several partitions have a backlog for a region whose link is slow.
     REGION_SLOW_LINK = "region-slow-link", crate::regions::troubles::divergence::slow_link;
     /// A leader ends in order while all others have just started.

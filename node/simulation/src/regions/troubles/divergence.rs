@@ -188,6 +188,27 @@ pub(crate) fn leaves_after_loss(seed: u64) -> Played {
     })
 }
 
+pub(crate) fn disassociates_during_deletion(seed: u64) -> Played {
+    play_with(seed, async |regions| {
+        regions.make_table().await?;
+        regions.begin_replica("table", NAMES[1]).await?;
+        regions.await_replica("table", NAMES[1]).await?;
+        regions.lines.filter(Box::new(|_, _, body| !matches!(stator_format::decode(body), Ok(Message::Merge { .. }))));
+        regions.put(1, "unsent", number(1)).await?;
+        regions.done(1, Operation::DeleteTable, json!({})).await?;
+        sleep(A_WHILE).await;
+        regions.done(0, Operation::UpdateTable, json!({"DisassociationProtectionEnabled": false})).await?;
+        let leave = json!({"RegionName": NAMES[0], "DisassociationMode": "WAIT_FOR_REPLICATION"});
+        regions.done(0, Operation::UpdateTable, json!({"ReplicaUpdates": [{"Disassociate": leave}]})).await?;
+        sleep(A_WHILE).await;
+        regions.lines.filter(Box::new(|_, _, _| true));
+        regions.have([0], "unsent", number(1)).await?;
+        await_replicas(regions, 0, 0).await?;
+        let is_active = |_, said: &Json| (said["Table"]["TableStatus"] == "ACTIVE").then_some(());
+        regions.until(0, (Operation::DescribeTable, json!({"TableName": "table"})), is_active).await
+    })
+}
+
 pub(crate) fn empty_replica(seed: u64) -> Played {
     play_with(seed, async |regions| {
         let key = json!([{"AttributeName": "pk", "KeyType": "HASH"}]);
