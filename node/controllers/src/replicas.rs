@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_catalog::{
     Catalog, Change, GlobalTable, GlobalTableChange, ReplicaStatus, TableDescription, TableStatus,
-    global_table::{self, is_disassociating, is_leaving},
+    global_table::{self, REPLICA_DELETION_FORMAT, is_disassociating, is_leaving},
 };
 use stator_changelog::SequenceNumber;
 use stator_cluster::Node;
@@ -18,7 +18,7 @@ use stator_item::{RegionId, TableId};
 use stator_mutants::Mutant;
 use stator_partition::{
     Refusal,
-    regions::{RegionFeedStatus, Replicate, ShowRegionFeeds},
+    regions::{FenceWrites, RegionFeedStatus, Replicate, ShowRegionFeeds},
 };
 use stator_regions::ShareError;
 use std::{
@@ -30,7 +30,8 @@ use std::{
 /// Until a region is told the same again: after the first time, and at most.
 const WAIT_LEAST: Duration = Duration::from_secs(1);
 const WAIT_MOST: Duration = Duration::from_secs(30);
-/// Within this time every node has heard that a table is to go, and lets nobody write to it.
+/// Within this time a healthy node has heard that a table is to go, and lets nobody write to it. Writes through other
+/// nodes are stopped by [`FenceWrites`].
 const HEARD_WITHIN: Duration = Duration::from_secs(2);
 const CHANGE_MAX: Duration = Duration::from_secs(5);
 /// Tasks at once. One that waits for a region that is away takes seconds.
@@ -257,6 +258,12 @@ impl Replicas {
         let leaving = self.memory.lock().leaving.entry(table).or_insert_with(begun).clone();
         if now < leaving.since + HEARD_WITHIN {
             return Ok(());
+        }
+        if global.is_deleting(own) && self.node.catalog().format() >= REPLICA_DELETION_FORMAT {
+            let drained = tell_all(&self.node, table, &FenceWrites { version: global.version() }).await?;
+            if drained.contains(&Some(false)) {
+                return Ok(());
+            }
         }
         let feeds = tell_all(&self.node, table, &ShowRegionFeeds).await?;
         let last_changes = leaving.last_changes.unwrap_or_else(|| last_changes(&feeds));

@@ -11,6 +11,10 @@ use settings::{ReplicaSettings, SettingName, SettingValue, SharedSettings};
 use stator_item::{NodeId, RegionId, TableId};
 use std::{collections::BTreeSet, sync::Arc};
 
+/// From this cluster format on, the partitions of a replica that is being deleted refuse writes, and a replica that is
+/// deleted before it was ACTIVE never serves.
+pub const REPLICA_DELETION_FORMAT: u32 = 5;
+
 /// A change of what the catalog knows of global tables.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum GlobalTableChange {

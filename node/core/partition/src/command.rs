@@ -12,8 +12,8 @@ use crate::{
     insights::AskedKey,
     items::{Count, Delete, Get, Page, Put, UpdateItem},
     regions::{
-        self, DropTombstones, Merge, MoveRegionFeed, ReadOldTombstones, ReadRegionFeed, ReleaseLog, Replicate,
-        ShowRegionFeeds, Watermark,
+        self, DropTombstones, FenceWrites, Merge, MoveRegionFeed, ReadOldTombstones, ReadRegionFeed, ReleaseLog,
+        Replicate, ShowRegionFeeds, Watermark,
         anti_entropy::{DropVerifiedTombstones, RaiseFloor, ReadDigest, ReadVersions, Repair},
     },
     reply::{Refusal, Reply},
@@ -290,6 +290,7 @@ commands! {
     read ReadVersions(ReadVersions as ReadVersions),
     write Repair(Repair as Repair),
     write DropVerifiedTombstones(DropVerifiedTombstones as DropVerifiedTombstones),
+    write FenceWrites(FenceWrites as FenceWrites),
 }
 
 impl Command {

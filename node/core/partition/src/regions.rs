@@ -13,6 +13,7 @@
 pub mod anti_entropy;
 mod feed;
 mod feeds;
+mod fence;
 mod merge;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ mod watermarks;
 
 pub use feed::{ReadRegionFeed, RegionFeed};
 pub use feeds::{MoveRegionFeed, Regions, RegionsChange, ReleaseLog, ShowRegionFeeds};
+pub use fence::FenceWrites;
 pub use merge::{Conflict, MERGE_BYTES_MAX, MERGE_ITEMS_MAX, Merge, Merged};
 pub use watermarks::{DropTombstones, OldTombstones, ReadOldTombstones, Watermark};
 

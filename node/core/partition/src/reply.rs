@@ -75,6 +75,8 @@ pub enum Reply {
     Versions(Vec<Option<StoredVersion>>),
     Repaired(Repaired),
     TombstonesDropped(u64),
+    /// Whether a fenced partition has no intents.
+    Drained(bool),
 }
 
 /// Why a command has no effect. `api`'s error table turns each into DynamoDB's words.

@@ -53,6 +53,18 @@ struct InRegions {
     watermarks: Watermarks,
     /// What is written here from now on has a version of this time or later, in milliseconds since 1970.
     floor_ms: u64,
+    /// Clients' writes are refused: see [`FenceWrites`](super::FenceWrites).
+    is_fenced: bool,
+}
+
+/// The form before cluster format 5.
+#[derive(Clone, Serialize, Deserialize)]
+struct WithoutFence {
+    version: u64,
+    own: RegionId,
+    sent: BTreeMap<RegionId, SentTo>,
+    watermarks: Watermarks,
+    floor_ms: u64,
 }
 
 /// As it was while versions always had the partition's time.
@@ -66,15 +78,30 @@ struct WithoutFloor {
 
 impl Record for InRegions {
     const NAME: &'static str = WithoutFloor::NAME;
+    const VERSION: u8 = 3;
+    type Former = WithoutFence;
+
+    fn from_former(WithoutFence { version, own, sent, watermarks, floor_ms }: WithoutFence) -> InRegions {
+        InRegions { version, own, sent, watermarks, floor_ms, is_fenced: false }
+    }
+
+    fn to_former(&self) -> Option<WithoutFence> {
+        let InRegions { version, own, sent, watermarks, floor_ms, is_fenced } = self.clone();
+        (!is_fenced).then_some(WithoutFence { version, own, sent, watermarks, floor_ms })
+    }
+}
+
+impl Record for WithoutFence {
+    const NAME: &'static str = WithoutFloor::NAME;
     const VERSION: u8 = 2;
     type Former = WithoutFloor;
 
-    fn from_former(WithoutFloor { version, own, sent, watermarks }: WithoutFloor) -> InRegions {
-        InRegions { version, own, sent, watermarks, floor_ms: 0 }
+    fn from_former(WithoutFloor { version, own, sent, watermarks }: WithoutFloor) -> WithoutFence {
+        WithoutFence { version, own, sent, watermarks, floor_ms: 0 }
     }
 
     fn to_former(&self) -> Option<WithoutFloor> {
-        let InRegions { version, own, sent, watermarks, floor_ms } = self.clone();
+        let WithoutFence { version, own, sent, watermarks, floor_ms } = self.clone();
         (floor_ms == 0).then_some(WithoutFloor { version, own, sent, watermarks })
     }
 }
@@ -110,6 +137,8 @@ pub enum RegionsChange {
     Hear(Watermark),
     /// To that time, in milliseconds since 1970.
     RaiseFloor(u64),
+    /// Since cluster format 5.
+    Fence,
 }
 
 first_version!(1, WithoutFloor => "regions of a partition", RegionsChange => "change of a partition's regions");
@@ -117,15 +146,29 @@ answered!(MoveRegionFeed, Done);
 answered!(ReleaseLog, Done);
 answered!(ShowRegionFeeds, RegionFeeds(Vec<RegionFeedStatus>));
 
+impl Reading<'_> {
+    /// The version of the last [`Replicate`].
+    pub(super) fn replicas_version(&mut self) -> Option<u64> {
+        let in_flight = self.in_flight().regions.version.inspect(|(_, entry)| self.saw(*entry));
+        let applied = self.state().parts.regions.0.as_ref().map(|regions| regions.version);
+        in_flight.map(|(version, _)| version).or(applied)
+    }
+
+    /// Whether clients' writes are refused.
+    pub(crate) fn is_fenced(&mut self) -> bool {
+        match self.in_flight().regions.is_fenced.inspect(|(_, entry)| self.saw(*entry)) {
+            Some((is_fenced, _)) => is_fenced,
+            None => self.state().parts.regions.0.as_ref().is_some_and(|regions| regions.is_fenced),
+        }
+    }
+}
+
 impl Write for Replicate {
     fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
         if reading.is_closed() {
             return Ok(turn.refused(Refusal::NoSuchTable));
         }
-        let in_flight = reading.in_flight().regions.version.inspect(|(_, entry)| reading.saw(*entry));
-        let applied = reading.state().parts.regions.0.as_ref().map(|regions| regions.version);
-        let known = in_flight.map(|(version, _)| version).or(applied);
-        let is_newer = known.is_none_or(|known| known < self.version);
+        let is_newer = reading.replicas_version().is_none_or(|known| known < self.version);
         Ok(turn.done(Ok(is_newer.then(|| PartChange::Regions(RegionsChange::Replicate(self.clone()))))))
     }
 }
@@ -232,7 +275,8 @@ impl Regions {
             };
             (*region, sent)
         });
-        let regions = InRegions { version, own: region, sent: sent.collect(), watermarks, floor_ms: self.floor_ms() };
+        let (sent, floor_ms) = (sent.collect(), self.floor_ms());
+        let regions = InRegions { version, own: region, sent, watermarks, floor_ms, is_fenced: false };
         if regions.sent.is_empty() && !known.is_empty() {
             at.delete_items(tombstones::bounds(at.progress.table, at.progress.tokens));
         }
@@ -265,6 +309,7 @@ pub struct RegionsInFlight {
     region: Option<(Option<RegionId>, EntryNumber)>,
     /// Of the [`Replicate`] that says so.
     version: Option<(u64, EntryNumber)>,
+    is_fenced: Option<(bool, EntryNumber)>,
     pub(super) floor_ms: u64,
 }
 
@@ -279,6 +324,10 @@ impl parts::InFlight<RegionsChange> for RegionsInFlight {
         if let RegionsChange::Replicate(Replicate { version, region, to, .. }) = change {
             self.version = Some((*version, entry));
             self.region = Some(((!to.is_empty()).then_some(*region), entry));
+            self.is_fenced = Some((false, entry));
+        }
+        if *change == RegionsChange::Fence {
+            self.is_fenced = Some((true, entry));
         }
         if let RegionsChange::RaiseFloor(floor_ms) = change {
             self.floor_ms = self.floor_ms.max(*floor_ms);
@@ -288,6 +337,7 @@ impl parts::InFlight<RegionsChange> for RegionsInFlight {
     fn release(&mut self, applied: EntryNumber) {
         self.region.take_if(|(_, entry)| *entry <= applied);
         self.version.take_if(|(_, entry)| *entry <= applied);
+        self.is_fenced.take_if(|(_, entry)| *entry <= applied);
     }
 }
 
@@ -317,6 +367,11 @@ impl Part for Regions {
             RegionsChange::RaiseFloor(floor_ms) => {
                 if let Some(regions) = self.0.as_deref().filter(|regions| regions.floor_ms < floor_ms) {
                     self.put(InRegions { floor_ms, ..regions.clone() }, at);
+                }
+            }
+            RegionsChange::Fence => {
+                if let Some(regions) = self.0.as_deref().cloned() {
+                    self.put(InRegions { is_fenced: true, ..regions }, at);
                 }
             }
             RegionsChange::Hear(watermark) => {

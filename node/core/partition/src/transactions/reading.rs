@@ -20,6 +20,12 @@ impl Reading<'_> {
         }
     }
 
+    /// Whether any intent is applied or in flight. One whose removal is in flight still counts.
+    pub(crate) fn has_intents(&self) -> bool {
+        self.state().parts.transactions.has_intents()
+            || self.in_flight().transactions.intents().any(|(_, (intent, _))| intent.is_some())
+    }
+
     /// The item below an intent, if it is known without reading it.
     pub fn replaced(&self, row_key: &[u8]) -> Option<Replaced> {
         self.in_flight().transactions.replaced(row_key).cloned()

@@ -106,3 +106,33 @@ fn a_late_list_of_regions_does_not_undo_a_newer_one_that_is_in_flight() {
     assert_eq!(leader.evaluate(&replicate(0, 3)).based_on, None);
     assert!(!changes_nothing(&mut leader, hand::lies_in(4, &[], &[])));
 }
+
+#[test]
+fn a_fence_refuses_only_clients_writes_and_ends_with_the_next_list_of_regions() {
+    let is_unavailable = |reply: Result<Reply, Refusal>| matches!(reply, Err(Refusal::Unavailable(_)));
+    let mut leader = hand::joined();
+    leader.evaluate(&FenceWrites { version: 1 }.into());
+    assert!(is_unavailable(leader.write(&command("put a=1"))), "the fence is in flight");
+    assert!(is_unavailable(leader.write(&command("delete a=1"))), "the fence is applied");
+    assert!(changes_nothing(&mut leader, FenceWrites { version: 1 }));
+    assert_eq!(checked(&leader.replica).findings, Vec::<String>::new());
+    tell(&mut leader, Merge { items: vec![hand::written("put a=2", 500, hand::ONE)] });
+    tell(&mut leader, replicate(0, 2));
+    assert!(is_unavailable(leader.write(&FenceWrites { version: 1 }.into())), "a late fence is refused");
+    leader.write(&command("put a=1")).expect("the deletion was taken back");
+    assert_ends_with_table(FenceWrites { version: 1 });
+}
+
+#[test]
+fn a_fenced_partition_is_drained_only_when_its_transactions_are_finished() {
+    let (mut leader, fence) = (hand::joined(), FenceWrites { version: 1 });
+    let transaction = TransactionId { birth: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
+    let (home, writes) = (Place { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
+    leader.evaluate(&Prepare { transaction, home, writes, request: None }.into());
+    assert!(!tell(&mut leader, fence), "the intent is in flight");
+    assert!(!tell(&mut leader, fence), "the intent is applied");
+    let committed = Some(leader.replica.state.last_timestamp());
+    leader.write(&Finish { transaction, committed }.into()).expect("a fence lets transactions finish");
+    assert!(tell(&mut leader, fence));
+    assert_eq!(ask(&leader, hand::next_for(hand::ONE)).items.len(), 1);
+}
