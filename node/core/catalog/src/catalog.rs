@@ -86,6 +86,8 @@ pub struct Catalog {
     pub(crate) settings_taken: BTreeMap<TableId, SettingVersions>,
     /// Global tables whose replica here may be taken out of its group.
     pub(crate) disassociable: BTreeSet<TableId>,
+    /// Global tables whose replica here is being deleted and never was ACTIVE.
+    pub(crate) cancelled_replicas: BTreeSet<TableId>,
     /// This region's replicas of groups that have no table here any more, or got none; the latest last. So that other regions hear of it, and
     /// old news does not make the table again.
     pub(crate) former_replicas: VecDeque<(u128, TableReplica)>,

@@ -125,6 +125,7 @@ sections! {
     24 ArchiveClocks { archive_clocks: crate::archive::Clocks },
     25 ArchiveSessions { archive_sessions: BTreeMap<NodeId, u64> },
     26 LatestDescriptions { latest_descriptions: BTreeMap<crate::FunctionId, String> },
+    27 CancelledReplicas { cancelled_replicas: BTreeSet<TableId> },
 }
 
 first_version!(
@@ -154,4 +155,5 @@ first_version!(
     Imports => "catalog's imports",
     BulkOperations => "catalog's bulk operations",
     LatestDescriptions => "catalog's descriptions of functions",
+    CancelledReplicas => "catalog's cancelled replicas",
 );

@@ -13,7 +13,7 @@ use crate::{
     TableUpdate,
     anti_entropy::check_departure,
     global_table::{
-        is_disassociating, is_idle, is_leaving, is_news,
+        REPLICA_DELETION_FORMAT, is_being_filled, is_disassociating, is_idle, is_leaving, is_news,
         settings::{ReplicaSettings, SettingName, SharedSettings, spec},
         table_of,
     },
@@ -274,6 +274,7 @@ fn merge(catalog: &mut Catalog, table: TableId, known: &GlobalTable, theirs: &Ta
     {
         global.replicas.insert(own, filled);
     }
+    let is_cancelled = note_cancellation(catalog, table, &global, own);
     let description = catalog.tables.get(&table);
     let is_protected = description.is_some_and(|table| table.deletion_protection);
     // Regions that delete each other's replicas at once must not both do it.
@@ -281,6 +282,7 @@ fn merge(catalog: &mut Catalog, table: TableId, known: &GlobalTable, theirs: &Ta
     let is_going = description.is_some_and(|table| table.status == TableStatus::Deleting);
     if (is_protected || is_last)
         && !is_going
+        && !is_cancelled
         && let Some(replica) =
             global.replicas.get_mut(&own).filter(|own| own.status == ReplicaStatus::Deleting { here: false })
     {
@@ -288,10 +290,21 @@ fn merge(catalog: &mut Catalog, table: TableId, known: &GlobalTable, theirs: &Ta
     }
     if global.is(own, &ReplicaStatus::Gone) {
         part(catalog, &mut global, own);
+        if is_cancelled && let Some(replica) = global.replicas.get_mut(&own) {
+            *replica = replica.with(ReplicaStatus::Deleting { here: true });
+        }
     }
     let is_changed = catalog.global_tables.get(&table).is_none_or(|before| **before != global);
     catalog.global_tables.insert(table, Arc::new(global));
     done_if(is_changed || catalog.tables.get(&table) != described.as_ref())
+}
+
+/// Records and returns whether `merged` deletes this region's replica before it was ACTIVE. Such a table must never
+/// serve, because it may lack items and the policy. It has no writes of its own, so deleting it loses none.
+fn note_cancellation(catalog: &mut Catalog, table: TableId, merged: &GlobalTable, own: RegionId) -> bool {
+    let never_served = catalog.cancelled_replicas.remove(&table) || is_being_filled(catalog, table);
+    let is_deleted = merged.is_deleting(own) || merged.is(own, &ReplicaStatus::Gone);
+    never_served && is_deleted && catalog.format >= REPLICA_DELETION_FORMAT && catalog.cancelled_replicas.insert(table)
 }
 
 /// A new replica has no stream while it gets what is there already: that is no news to anybody. Begins one before the table serves.
@@ -406,6 +419,7 @@ pub(super) fn leave(catalog: &mut Catalog, table: TableId) -> Result<bool, Catal
 pub(super) fn left(catalog: &mut Catalog, table: TableId) {
     catalog.settings_taken.remove(&table);
     catalog.disassociable.remove(&table);
+    catalog.cancelled_replicas.remove(&table);
     let Some(global) = catalog.global_tables.remove(&table) else { return };
     if let Some(replica) = catalog.regions().own().and_then(|own| global.replicas.get(&own)) {
         remember(catalog, global.group, TableReplica { status: ReplicaStatus::Gone, ..replica.clone() });

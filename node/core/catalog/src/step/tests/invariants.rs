@@ -43,7 +43,9 @@ fn replicas(catalog: &Catalog) -> impl Iterator<Item = (ReplicaId, (PartitionId,
 
 fn nothing_belongs_to_a_table_that_is_gone(catalog: &Catalog) {
     let owners = catalog.accelerations.keys().chain(catalog.on_demand_switches.keys()).chain(&catalog.loading);
-    for id in owners.chain(catalog.global_tables.keys()).chain(&catalog.disassociable) {
+    for id in
+        owners.chain(catalog.global_tables.keys()).chain(&catalog.disassociable).chain(&catalog.cancelled_replicas)
+    {
         assert!(catalog.table_by_id(*id).is_some(), "something is left of table {id}");
     }
     assert!(catalog.insights.keys().all(|id| catalog.owning_table(*id).is_some()), "insights are left");

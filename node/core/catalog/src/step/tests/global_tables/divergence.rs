@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     anti_entropy::{Pass, TablePasses, UndecidedItem},
-    global_table::{expires_by, is_split_from},
+    global_table::{REPLICA_DELETION_FORMAT, expires_by, is_split_from},
 };
 use stator_item::{Key, KeyPart, Timestamp};
 use std::sync::Arc;
@@ -88,4 +88,57 @@ fn a_departure_is_refused_if_it_would_spread_undecided_items_that_can_be_resolve
 fn the_refusal_of_a_second_cluster_with_a_linked_name_mentions_regions_remove() {
     let refusal = RegionRefusal::SameName("away".into()).to_string();
     assert!(refusal.contains("`stator regions remove away`"), "{refusal}");
+}
+
+/// Two regions. The first has deleted the replica in the second while that was being filled.
+fn cancelled_replica(format: u32) -> (Catalog, Catalog) {
+    let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
+    away.format = format;
+    make(&mut home, spec("t"));
+    settle(&mut home);
+    done(&mut home, asked(create_it(), "away"));
+    settle(&mut home);
+    share(&mut home, &mut away);
+    settle(&mut away);
+    done(&mut home, asked(ReplicaAction::Delete, "away"));
+    settle(&mut home);
+    (home, away)
+}
+
+#[test]
+fn a_replica_that_never_was_active_is_deleted_although_it_is_the_last_or_was_given_up() {
+    for (is_given_up, hears_deletion_first) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (mut home, mut away) = cancelled_replica(REPLICA_DELETION_FORMAT);
+        if hears_deletion_first {
+            tell(&home, &mut away);
+        }
+        let unlink = Change::Region(Box::new(RegionChange::Unlink { id: own(&away) }));
+        done(&mut home, if is_given_up { unlink } else { Change::DeleteTable { name: "t".into() } });
+        tell(&home, &mut away);
+        assert_eq!(served_table(&away, "t").map(|table| table.status), Some(TableStatus::Deleting));
+        assert_eq!(Catalog::decode(&away.encode()).expect("just encoded"), away);
+        let id = table_id(&away);
+        leave(&mut away);
+        done(&mut away, Change::TableDeleted { id });
+        assert!(away.table("t").is_none() && away.cancelled_replicas.is_empty());
+    }
+}
+
+#[test]
+fn a_cancelled_replica_is_not_recorded_while_old_nodes_could_not_read_that() {
+    let (home, mut away) = cancelled_replica(REPLICA_DELETION_FORMAT - 1);
+    tell(&home, &mut away);
+    assert!(away.cancelled_replicas.is_empty());
+}
+
+#[test]
+fn the_last_replica_stays_if_it_was_active() {
+    let (mut home, mut away) = two_regions();
+    away.format = REPLICA_DELETION_FORMAT;
+    done(&mut home, asked(ReplicaAction::Delete, "away"));
+    settle(&mut home);
+    tell(&home, &mut away);
+    done(&mut home, Change::DeleteTable { name: "t".into() });
+    tell(&home, &mut away);
+    assert_eq!(status(&away, own(&away)), Some(ReplicaStatus::Active));
 }
