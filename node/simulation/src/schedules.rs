@@ -152,6 +152,8 @@ schedules! {
     REGION_WATERMARK = "region-watermark", crate::regions::troubles::divergence::watermark;
     /// A replica is disassociated while the other one is being deleted and has undelivered writes.
     REGION_DISASSOCIATES = "region-disassociates", crate::regions::troubles::divergence::disassociates_during_deletion;
+    /// A table with a policy gets a replica, and the policy changes before any item has arrived.
+    REGION_POLICY_FIRST = "region-policy-first", crate::regions::troubles::divergence::policy_first;
     /// Several partitions have a backlog for a region whose link is slow.
     REGION_SLOW_LINK = "region-slow-link", crate::regions::troubles::divergence::slow_link;
     /// A leader ends in order while all others have just started.

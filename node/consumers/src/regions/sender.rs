@@ -6,6 +6,7 @@
 
 use super::{Regions, window::SendWindow};
 use crate::runner::Led;
+use stator_catalog::ReplicaStatus;
 use stator_changelog::SequenceNumber;
 use stator_environment::{Environment, RegionError};
 use stator_item::RegionId;
@@ -15,7 +16,7 @@ use stator_partition::{
     global_indexes::Backfill,
     regions::{ItemVersion, MoveRegionFeed, ReadRegionFeed, RegionFeed, ReleaseLog},
 };
-use stator_regions::{Answer, Message};
+use stator_regions::{Answer, Message, ShareError};
 use std::{sync::Arc, time::Duration};
 
 /// Timeout for a small message, and for the largest. In between it grows by a second for each [`SLOW_LINK_BYTES`].
@@ -41,6 +42,8 @@ pub(crate) enum SendError {
     Refused(String),
     #[error("the region's answer cannot be read: {0}")]
     Answer(String),
+    #[error("the table's policy cannot be copied: {0}")]
+    Policy(#[from] ShareError),
 }
 
 /// How far the region has what was written here.
@@ -94,7 +97,23 @@ impl Sender<'_> {
         self.environment().clock.elapsed()
     }
 
+    /// Gives a new replica the table's policy before any item. If its sources are deleted, it serves without having been
+    /// activated. A region whose replica is deleting may not know that yet, and still count as new.
+    async fn copy_policy(&self) -> Result<(), SendError> {
+        let (node, table, region) = (&self.regions.node, self.led.replica.table_id(), self.region);
+        let may_be_new = node
+            .catalog()
+            .regions()
+            .table(table)
+            .is_some_and(|global| global.is(region, &ReplicaStatus::Creating) || global.is_deleting(region));
+        if may_be_new {
+            stator_regions::copy_policy(node, region, table).await?;
+        }
+        Ok(())
+    }
+
     async fn run(&mut self) -> Result<(), SendError> {
+        self.copy_policy().await?;
         loop {
             let more = self.send_next().await?;
             if self.position != self.saved && self.elapsed() >= self.saved_at + SAVE_EVERY {

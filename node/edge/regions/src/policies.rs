@@ -9,8 +9,8 @@ use crate::{
     sharing::{REFRESH_MAX, ShareError, call, catalog_unavailable, unexpected},
 };
 use serde::{Deserialize, Serialize};
-use stator_catalog::{Catalog, CatalogRefusal, Change, ExpectedPolicy, ResourcePolicyChange, global_table};
-use stator_cluster::{ChangeError, Node};
+use stator_catalog::{Catalog, Change, ExpectedPolicy, ResourcePolicyChange, global_table};
+use stator_cluster::Node;
 use stator_item::{RegionId, TableId};
 use stator_policy::{Caller, Policy, Request};
 use std::{net::IpAddr, time::Duration};
@@ -117,7 +117,8 @@ pub async fn copy_policy(node: &Node, to: RegionId, table: TableId) -> Result<()
     }
 }
 
-/// Answers [`Message::CopyPolicy`]. A replica that already serves requests, or has a policy, stays as it is.
+/// Answers [`Message::CopyPolicy`]. A replica that already serves requests stays as it is. Until then a copy replaces an
+/// earlier one, because the source's policy may change while the replica is filled.
 pub(crate) async fn adopt(node: &Node, from: RegionId, group: u128, document: &str) -> Answer {
     let Some(catalog) = node.fresh_catalog(node.deadline(REFRESH_MAX)).await else { return catalog_unavailable() };
     let table = global_table::table_of(&catalog, group).and_then(|(table, _)| catalog.table_by_id(table));
@@ -132,11 +133,16 @@ pub(crate) async fn adopt(node: &Node, from: RegionId, group: u128, document: &s
     if let Err(error) = Policy::parse(&document) {
         return Answer::Refused(error.to_string());
     }
-    let (expected, document) = (Some(ExpectedPolicy::Nothing), Some(document.into()));
+    let current = catalog.resource_policies().get(table.id, None);
+    if current.is_some_and(|current| *current.document == *document) {
+        return Answer::Done;
+    }
+    // The condition keeps a delayed change from replacing a policy that a client has put after the activation.
+    let expected = current.map_or(ExpectedPolicy::Nothing, |current| ExpectedPolicy::Revision(current.revision));
+    let (expected, document) = (Some(expected), Some(document.into()));
     let change = ResourcePolicyChange { table: table.name.clone(), stream: None, expected, document };
     match node.change(Change::ResourcePolicy(Box::new(change)), node.deadline(CHANGE_MAX)).await {
-        // The refusal means that the table has a policy already.
-        Ok(_) | Err(ChangeError::Refused(CatalogRefusal::NoSuchResourcePolicy)) => Answer::Done,
+        Ok(_) => Answer::Done,
         Err(error) => Answer::Refused(error.to_string()),
     }
 }

@@ -13,7 +13,7 @@ use crate::{
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
-use stator_catalog::{Change, RegionChange};
+use stator_catalog::{Change, RegionChange, ResourcePolicyChange};
 use stator_item::RegionId;
 use stator_regions::Message;
 use std::{sync::Arc, time::Duration};
@@ -220,6 +220,40 @@ pub(crate) fn empty_replica(seed: u64) -> Played {
         sleep(A_WHILE).await;
         regions.lines.mend_all();
         regions.await_replica("table", NAMES[1]).await
+    })
+}
+
+/// Gives the table in the first region a policy that denies `action` to everybody.
+async fn deny(regions: &Regions, action: &str) -> Result<(), String> {
+    let table = format!("arn:aws:dynamodb:{}:000000000000:table/table", NAMES[0]);
+    let statement = json!({"Effect": "Deny", "Principal": "*", "Action": action, "Resource": table});
+    let document = Some(json!({"Version": "2012-10-17", "Statement": [statement]}).to_string().into());
+    let put = ResourcePolicyChange { table: "table".to_owned(), stream: None, expected: None, document };
+    let node = regions.clusters[0].node(FIRST).ok_or("the first node is down")?;
+    let changed = node.change(Change::ResourcePolicy(Box::new(put)), node.deadline(A_WHILE)).await;
+    changed.map(|_| ()).map_err(|error| error.to_string())
+}
+
+fn check_denies(regions: &Regions, region: usize, action: &str) -> Result<(), String> {
+    let catalog = regions.clusters[region].newest_catalog().ok_or("the region is down")?;
+    match catalog.resource_policies().get(regions.table(region)?, None) {
+        Some(policy) if policy.document.contains(action) => Ok(()),
+        other => Err(format!("the replica should deny {action}, but its policy is {other:?}")),
+    }
+}
+
+pub(crate) fn policy_first(seed: u64) -> Played {
+    play_with(seed, async |regions| {
+        regions.make_table().await?;
+        deny(regions, "dynamodb:BatchGetItem").await?;
+        regions.lines.filter(Box::new(|_, _, body| !matches!(stator_format::decode(body), Ok(Message::Merge { .. }))));
+        regions.begin_replica("table", NAMES[1]).await?;
+        sleep(2 * A_WHILE).await;
+        check_denies(regions, 1, "dynamodb:BatchGetItem")?;
+        deny(regions, "dynamodb:DescribeTimeToLive").await?;
+        regions.lines.filter(Box::new(|_, _, _| true));
+        regions.await_replica("table", NAMES[1]).await?;
+        check_denies(regions, 1, "dynamodb:DescribeTimeToLive")
     })
 }
 
