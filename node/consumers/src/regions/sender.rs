@@ -97,8 +97,8 @@ impl Sender<'_> {
         self.environment().clock.elapsed()
     }
 
-    /// Gives a new replica the table's policy before any item. If its sources are deleted, it serves without having been
-    /// activated. A region whose replica is deleting may not know that yet, and still count as new.
+    /// Gives a new replica the table's policy before any item. If its sources are deleted, it serves without having
+    /// been activated. A region whose replica is deleting may not know that yet, and still count as new.
     async fn copy_policy(&self) -> Result<(), SendError> {
         let (node, table, region) = (&self.regions.node, self.led.replica.table_id(), self.region);
         let may_be_new = node

@@ -117,8 +117,8 @@ pub async fn copy_policy(node: &Node, to: RegionId, table: TableId) -> Result<()
     }
 }
 
-/// Answers [`Message::CopyPolicy`]. A replica that already serves requests stays as it is. Until then a copy replaces an
-/// earlier one, because the source's policy may change while the replica is filled.
+/// Answers [`Message::CopyPolicy`]. A replica that already serves requests stays as it is. Until then a copy replaces
+/// an earlier one, because the source's policy may change while the replica is filled.
 pub(crate) async fn adopt(node: &Node, from: RegionId, group: u128, document: &str) -> Answer {
     let Some(catalog) = node.fresh_catalog(node.deadline(REFRESH_MAX)).await else { return catalog_unavailable() };
     let table = global_table::table_of(&catalog, group).and_then(|(table, _)| catalog.table_by_id(table));

@@ -1,5 +1,5 @@
-//! Stops clients' writes to a replica that is being deleted. A node with an outdated copy of the catalog would otherwise
-//! acknowledge writes after the last check that the other regions have everything.
+//! Stops clients' writes to a replica that is being deleted. A node with an outdated copy of the catalog would
+//! otherwise acknowledge writes after the last check that the other regions have everything.
 
 use super::RegionsChange;
 use crate::{

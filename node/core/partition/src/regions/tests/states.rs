@@ -117,7 +117,7 @@ fn a_fence_refuses_only_clients_writes_and_ends_with_the_next_list_of_regions() 
     assert!(changes_nothing(&mut leader, FenceWrites { version: 1 }));
     assert_eq!(checked(&leader.replica).findings, Vec::<String>::new());
     tell(&mut leader, Merge { items: vec![hand::written("put a=2", 500, hand::ONE)] });
-    tell(&mut leader, replicate(0, 2));
+    tell(&mut leader, hand::lies_in(2, &[hand::ONE], &[]));
     assert!(is_unavailable(leader.write(&FenceWrites { version: 1 }.into())), "a late fence is refused");
     leader.write(&command("put a=1")).expect("the deletion was taken back");
     assert_ends_with_table(FenceWrites { version: 1 });
