@@ -6,8 +6,10 @@ use futures::{TryStreamExt, stream};
 use stator_archive::{BackupLabel, File, Folder, Manifest};
 use stator_backups::{ArchiveError, has_diverged};
 use stator_catalog::{
-    Catalog, JobId, TableDescription,
-    archive::{ArchiveChange, Backup, BackupChange, BackupKind, BackupState, ChainState, is_backup_due},
+    Catalog, JobId, Outcome, TableDescription,
+    archive::{
+        ArchiveChange, Backup, BackupChange, BackupKind, BackupState, ChainState, SAFEGUARDS_FORMAT, is_backup_due,
+    },
 };
 use std::{sync::Arc, time::Duration};
 
@@ -47,7 +49,7 @@ impl Backups {
         let (chain, key) =
             ((backup.table.id, backup.chain), Folder::new(&backup.table.name, backup.chain).manifest(Some(backup.id)));
         Ok(match step {
-            Step::Cut => BackupChange::Cut(archive.cut_now(backup.table.id).await?),
+            Step::Cut => BackupChange::CutOn(backup.chain, archive.cut_now(backup.table.id).await?),
             Step::Store { at_ms } => {
                 let files = Arc::unwrap_or_clone(archive.point(chain, at_ms).await?.manifest);
                 let label =
@@ -58,7 +60,7 @@ impl Backups {
                 }
                 archive.check_writable().await?;
                 archive.break_if_damaged(chain, archive.store.write_manifest(&key, &manifest).await).await?;
-                BackupChange::Stored
+                BackupChange::StoredOn(backup.chain)
             }
             Step::Expire => BackupChange::Expire { now_ms: self.0.retention_ms(&self.0.node.catalog()) },
             Step::Delete => {
@@ -83,6 +85,20 @@ impl Backups {
     }
 }
 
+/// The change in a form that all nodes can read. Before format 5 it cannot name its chain, so this node checks the
+/// chain instead, and returns `None` if the backup has moved to another one.
+fn for_cluster_format(change: BackupChange, id: JobId, catalog: &Catalog) -> Option<BackupChange> {
+    if catalog.format() >= SAFEGUARDS_FORMAT {
+        return Some(change);
+    }
+    let current = catalog.archive.backups.get(&id)?.chain;
+    match change {
+        BackupChange::CutOn(chain, moment) => (chain == current).then_some(BackupChange::Cut(moment)),
+        BackupChange::StoredOn(chain) => (chain == current).then_some(BackupChange::Stored),
+        change => Some(change),
+    }
+}
+
 impl Job for Backups {
     const NAME: &'static str = "backups";
     const AT_ONCE: usize = 1_024;
@@ -100,8 +116,9 @@ impl Job for Backups {
         let Some(backup) = catalog.archive.backups.get(&id) else { return Ok(()) };
         let Some(step) = self.step(backup, &catalog) else { return Ok(()) };
         let change = self.take(step, backup).await?;
-        self.0.archive.change(ArchiveChange::Backup(id, change)).await?;
-        if let Step::Store { .. } = step {
+        let Some(change) = for_cluster_format(change, id, &self.0.node.catalog()) else { return Ok(()) };
+        let outcome = self.0.archive.change(ArchiveChange::Backup(id, change)).await?;
+        if let (Step::Store { .. }, Outcome::Done) = (step, outcome) {
             self.0.metrics.backups_made.inc();
             tracing::info!(table = backup.table.name, backup = %id, name = backup.name, "a backup is available");
         }

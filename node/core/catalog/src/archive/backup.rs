@@ -66,16 +66,20 @@ impl Backup {
 /// A step in a backup's life. One that does not fit its state changes nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BackupChange {
+    /// [`CutOn`](BackupChange::CutOn) before cluster format 5.
     Cut(Moment),
+    /// [`StoredOn`](BackupChange::StoredOn) before cluster format 5.
     Stored,
     /// DeleteBackup.
     Delete,
     /// By the time of whoever asks, as the stamp's may be wrong.
-    Expire {
-        now_ms: u64,
-    },
+    Expire { now_ms: u64 },
     /// Its manifest is gone.
     Forget,
+    /// The table is cut. Ignored if the backup has moved to another chain since, which may begin after that moment.
+    CutOn(ChainId, Moment),
+    /// The manifest is in the chain's folder. Ignored if the backup has moved to another chain since.
+    StoredOn(ChainId),
 }
 
 impl Inventory {
@@ -156,7 +160,12 @@ impl Inventory {
             && !(self.schedules.contains_key(&backup.table.name) && latest() == Some(backup.id))
     }
 
-    pub(super) fn change_backup(&mut self, id: JobId, change: BackupChange) -> Result<Outcome, ArchiveRefusal> {
+    pub(super) fn change_backup(
+        &mut self,
+        id: JobId,
+        change: BackupChange,
+        format: u32,
+    ) -> Result<Outcome, ArchiveRefusal> {
         let Some(before) = self.backups.get(&id).cloned() else {
             return if change == BackupChange::Delete {
                 Err(ArchiveRefusal::NoSuchBackup)
@@ -166,8 +175,16 @@ impl Inventory {
         };
         let mut backup = Backup::clone(&before);
         match (change, &before.state) {
-            (BackupChange::Cut(moment), BackupState::Creating) => backup.moment = backup.moment.or(Some(moment)),
-            (BackupChange::Stored, BackupState::Creating) => backup.state = BackupState::Available,
+            (BackupChange::CutOn(chain, _) | BackupChange::StoredOn(chain), _) if chain != before.chain => {}
+            (BackupChange::Cut(moment) | BackupChange::CutOn(_, moment), BackupState::Creating) => {
+                backup.moment = backup.moment.or(Some(moment));
+            }
+            // Nodes of format 4 accept it without a moment, and all replicas of the catalog must agree.
+            (BackupChange::Stored | BackupChange::StoredOn(_), BackupState::Creating)
+                if before.moment.is_some() || format < SAFEGUARDS_FORMAT =>
+            {
+                backup.state = BackupState::Available;
+            }
             (BackupChange::Delete, BackupState::Deleted) => return Err(ArchiveRefusal::NoSuchBackup),
             // One that is not whole yet may be deleted: its table waits for it, and the archive may be gone for good.
             (BackupChange::Delete, BackupState::Available) if backup.kind == BackupKind::System => {

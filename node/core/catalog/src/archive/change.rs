@@ -91,6 +91,7 @@ impl ArchiveChange {
             ArchiveChange::Clock(_)
                 | ArchiveChange::Session { .. }
                 | ArchiveChange::Chain(_, _, ChainChange::Damaged { .. })
+                | ArchiveChange::Backup(_, BackupChange::CutOn(..) | BackupChange::StoredOn(_))
         )
     }
 
@@ -134,7 +135,10 @@ impl ArchiveChange {
                 Ok(Outcome::Job(add_backup(catalog, &described, named, number, at)))
             }
             ArchiveChange::Chain(table, id, change) => Ok(change_chain(catalog, (table, id), change, at)),
-            ArchiveChange::Backup(id, change) => Ok(inventory(catalog).change_backup(id, change)?),
+            ArchiveChange::Backup(id, change) => {
+                let format = catalog.format;
+                Ok(inventory(catalog).change_backup(id, change, format)?)
+            }
             ArchiveChange::Restore(change) => change.make(catalog, at),
             ArchiveChange::Clock(change) => Ok(change.make(catalog)),
             ArchiveChange::Session { node, id } => Ok(set_session(catalog, node, id)),

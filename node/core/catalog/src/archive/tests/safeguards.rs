@@ -40,6 +40,7 @@ impl World {
     fn delete_table(&mut self) -> JobId {
         self.step(Change::DeleteTable { name: "music".into() }).unwrap();
         let id = JobId { created_ms: self.now_ms, number: 0 };
+        self.step(ArchiveChange::Backup(id, BackupChange::Cut(Moment::default()))).unwrap();
         self.step(ArchiveChange::Backup(id, BackupChange::Stored)).unwrap();
         self.step(Change::TableDeleted { id: self.table }).unwrap();
         id
@@ -193,6 +194,31 @@ fn a_damaged_last_backup_is_retried_though_chain_ids_are_in_the_future() {
     world.step(Change::DeleteTable { name: "music".into() }).unwrap();
     assert!(world.chain(chain, ChainChange::Damaged { reason: "a file is missing".into() }));
     assert!(world.catalog.archive.backups.values().all(|backup| backup.state == BackupState::Creating));
+}
+
+#[test]
+fn a_last_backup_that_moved_to_another_chain_ignores_reports_of_the_broken_one() {
+    let mut world = upgraded();
+    world.recover(Some(35));
+    let broken = world.copy();
+    world.step(Change::DeleteTable { name: "music".into() }).unwrap();
+    let (id, moment) = (JobId { created_ms: world.now_ms, number: 0 }, Moment::default());
+    world.step(ArchiveChange::Backup(id, BackupChange::CutOn(broken, moment))).unwrap();
+    assert!(world.chain(broken, ChainChange::Break { reason: "away".into() }));
+    let current = world.copy();
+    for (change, outcome) in [
+        (BackupChange::Stored, Outcome::Unchanged),
+        (BackupChange::CutOn(broken, moment), Outcome::Unchanged),
+        (BackupChange::CutOn(current, moment), Outcome::Done),
+        (BackupChange::StoredOn(broken), Outcome::Unchanged),
+        (BackupChange::StoredOn(current), Outcome::Done),
+    ] {
+        assert_eq!(world.step(ArchiveChange::Backup(id, change.clone())), Ok(outcome), "{change:?}");
+    }
+    assert_eq!(world.catalog.archive.backups[&id].state, BackupState::Available);
+    for change in [BackupChange::CutOn(current, moment), BackupChange::StoredOn(current)] {
+        assert_eq!(Change::from(ArchiveChange::Backup(id, change)).format(), SAFEGUARDS_FORMAT);
+    }
 }
 
 #[test]
