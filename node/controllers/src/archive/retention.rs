@@ -38,14 +38,17 @@ impl Shared {
 pub(super) struct Retention(pub Arc<Shared>);
 
 impl Retention {
-    /// The state to save, if it is time for that.
-    fn next(&self, catalog: &Catalog) -> Option<RetentionClock> {
+    /// The state to save, if it is time for that, and the uptime in milliseconds since the saved one.
+    fn next(&self, catalog: &Catalog) -> Option<(RetentionClock, u64)> {
         if catalog.format() < SAFEGUARDS_FORMAT || catalog.archive.chains.is_empty() {
             return None;
         }
         let (saved, (next, uptime_ms)) = (catalog.archive_clocks.retention, self.0.retention_clock(catalog));
-        let is_due = saved.now_ms == 0 || saved.jump_ms.signum() != next.jump_ms.signum() || uptime_ms >= SAVE_EVERY_MS;
-        (is_due && next != saved).then_some(next)
+        let is_due = saved.now_ms == 0
+            || saved.jump_ms.signum() != next.jump_ms.signum()
+            || saved.wall_jump_ms(next.wall_ms, uptime_ms).is_some()
+            || uptime_ms >= SAVE_EVERY_MS;
+        (is_due && next != saved).then_some((next, uptime_ms))
     }
 }
 
@@ -61,8 +64,10 @@ impl Job for Retention {
 
     async fn work(&self, (): &()) -> Result<(), ArchiveError> {
         let catalog = self.0.node.catalog();
-        let (from, Some(to)) = (catalog.archive_clocks.retention, self.next(&catalog)) else { return Ok(()) };
-        self.0.archive.change(ArchiveChange::Clock(ClockChange::Advance { from, to })).await?;
+        let (from, Some((to, uptime_ms))) = (catalog.archive_clocks.retention, self.next(&catalog)) else {
+            return Ok(());
+        };
+        self.0.archive.change(ArchiveChange::Clock(ClockChange::Advance { from, to, uptime_ms })).await?;
         if from.jump_ms == 0 && to.jump_ms > 0 {
             tracing::warn!(
                 jump_seconds = to.jump_ms / 1_000,

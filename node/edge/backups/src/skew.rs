@@ -2,6 +2,9 @@
 //!
 //! A partition's timestamps never go back. After a clock was ahead, every write has a time in the future until the
 //! clock has caught up, and a restore to a time in between would lack those writes.
+//!
+//! The timestamps do not show since when the clock was ahead. The catalog extends a skew back to the jump if it has
+//! seen that: [`ClockChange::Advance`].
 
 use crate::{Archive, ArchiveError, Store};
 use stator_archive::Folder;
@@ -41,8 +44,8 @@ impl ClockSkews<'_> {
         Ok(())
     }
 
-    /// The partition's last cut that is not in the future. The clock jumped at some time after it. If the store does
-    /// not answer, the beginning of the chain is a safe substitute.
+    /// The partition's last cut that is not in the future. Later changes may have times in the future. If the store
+    /// does not answer, the beginning of the chain is a safe substitute.
     async fn last_settled_ms(self, chain: &Chain, partition: PartitionId, now_ms: u64) -> u64 {
         let folder = Folder::from(chain);
         let listed = self.0.environment.timeout(LIST_TIMEOUT, self.0.store.segments(&folder, partition.0, None)).await;

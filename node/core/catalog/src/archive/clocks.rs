@@ -14,6 +14,8 @@ pub const JUMP_TOLERANCE_MS: u64 = 15 * 60_000;
 pub const SKEW_TOLERANCE_MS: u64 = 2_000;
 /// Most skews of one table. Beyond that the two oldest are merged.
 const SKEWS_MAX: usize = 16;
+/// Most forward jumps that are remembered. Beyond that the oldest is forgotten.
+const FORWARD_JUMPS_MAX: usize = 16;
 
 /// The time by which backups and chains expire. It advances with the uptime of the catalog's leader, and follows a
 /// jump of the wall clock only after the jump has lasted. Downtime looks like a jump, too.
@@ -25,6 +27,8 @@ pub struct RetentionClock {
     pub jump_ms: i64,
     /// The uptime for which that jump has lasted.
     pub waited_ms: u64,
+    /// The wall clock at `now_ms`.
+    pub wall_ms: u64,
 }
 
 impl RetentionClock {
@@ -34,19 +38,34 @@ impl RetentionClock {
         let expected_ms = self.now_ms.saturating_add(uptime_ms);
         let seen_ms = wall_ms.wrapping_sub(expected_ms) as i64;
         if self.now_ms == 0 || seen_ms.unsigned_abs() <= JUMP_TOLERANCE_MS {
-            return RetentionClock { now_ms: wall_ms, ..RetentionClock::default() };
+            return RetentionClock { now_ms: wall_ms, wall_ms, ..RetentionClock::default() };
         }
         if seen_ms.signum() != self.jump_ms.signum() {
-            return RetentionClock { now_ms: expected_ms, jump_ms: seen_ms, waited_ms: 0 };
+            return RetentionClock { now_ms: expected_ms, jump_ms: seen_ms, waited_ms: 0, wall_ms };
         }
         // A second, larger jump must not profit from the time that the first one has waited.
         let jump_ms = std::cmp::min_by_key(self.jump_ms, seen_ms, |ms| ms.unsigned_abs());
         let waited_ms = self.waited_ms.saturating_add(uptime_ms);
         if waited_ms < jump_ms.unsigned_abs().min(wait_max_ms) {
-            return RetentionClock { now_ms: expected_ms, jump_ms, waited_ms };
+            return RetentionClock { now_ms: expected_ms, jump_ms, waited_ms, wall_ms };
         }
-        RetentionClock { now_ms: expected_ms.saturating_add_signed(jump_ms), ..RetentionClock::default() }
+        RetentionClock { now_ms: expected_ms.saturating_add_signed(jump_ms), wall_ms, ..RetentionClock::default() }
     }
+
+    /// How far the wall clock has jumped, if it shows `wall_ms` after `uptime_ms` more. Negative for a jump back, and
+    /// `None` within [`JUMP_TOLERANCE_MS`].
+    pub fn wall_jump_ms(self, wall_ms: u64, uptime_ms: u64) -> Option<i64> {
+        let jump_ms = wall_ms.wrapping_sub(self.wall_ms.saturating_add(uptime_ms)) as i64;
+        (self.now_ms != 0 && jump_ms.unsigned_abs() > JUMP_TOLERANCE_MS).then_some(jump_ms)
+    }
+}
+
+/// A jump of the wall clock, or downtime. Only a later jump back by the same length shows that the clock was wrong.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct ForwardJump {
+    /// The last reading of the wall clock before the jump.
+    from_ms: u64,
+    length_ms: u64,
 }
 
 /// A period in which a table's timestamps were ahead of the clock. Its changes are in order, but their times are wrong,
@@ -79,6 +98,8 @@ pub struct Clocks {
     pub retention: RetentionClock,
     /// Those of one table are in order and do not overlap.
     pub skews: BTreeMap<TableId, Vec<Skew>>,
+    /// The jumps that have not been corrected, the oldest first.
+    forward_jumps: Vec<ForwardJump>,
 }
 
 impl Clocks {
@@ -89,6 +110,25 @@ impl Clocks {
     /// The skew that keeps the table from being restored to that time.
     pub fn skew_at(&self, table: TableId, at_ms: u64) -> Option<Skew> {
         self.skews_of(table).iter().copied().find(|skew| skew.contains(at_ms))
+    }
+
+    /// Records a jump of the wall clock from the reading `from_ms`. If it corrects a forward jump, returns the last
+    /// reading before that one.
+    fn record_jump(&mut self, from_ms: u64, jump_ms: i64) -> Option<u64> {
+        let (jumps, length_ms) = (&mut self.forward_jumps, jump_ms.unsigned_abs());
+        if jump_ms > 0 {
+            if jumps.len() >= FORWARD_JUMPS_MAX {
+                jumps.remove(0);
+            }
+            jumps.push(ForwardJump { from_ms, length_ms });
+            return None;
+        }
+        let is_match = |jump: &ForwardJump| jump.length_ms.abs_diff(length_ms) <= JUMP_TOLERANCE_MS;
+        // Any of several matches may be the wrong one, so use the earliest, and keep it for the next correction.
+        let earliest_ms = jumps.iter().filter(|jump| is_match(jump)).map(|jump| jump.from_ms).min()?;
+        let latest = jumps.iter().rposition(is_match)?;
+        jumps.remove(latest);
+        Some(earliest_ms)
     }
 
     fn add_skew(&mut self, table: TableId, mut new: Skew) {
@@ -124,10 +164,13 @@ impl Clocks {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ClockChange {
-    /// Sets the retention clock, unless another node has changed it since it was `from`.
+    /// Sets the retention clock, unless another node has changed it since it was `from`. If the wall clock has jumped
+    /// back from a forward jump, every table with point-in-time recovery gets a skew from that jump on.
     Advance {
         from: RetentionClock,
         to: RetentionClock,
+        /// The leader's uptime between the two.
+        uptime_ms: u64,
     },
     AddSkew {
         table: TableId,
@@ -151,7 +194,18 @@ impl ClockChange {
         let clocks = &mut catalog.archive_clocks;
         let before = clocks.clone();
         match self {
-            ClockChange::Advance { from, to } if clocks.retention == from => clocks.retention = to,
+            ClockChange::Advance { from, to, uptime_ms } if clocks.retention == from => {
+                clocks.retention = to;
+                if let Some(jump_ms) = from.wall_jump_ms(to.wall_ms, uptime_ms)
+                    && let Some(from_ms) = clocks.record_jump(from.wall_ms, jump_ms)
+                {
+                    // Partitions with timestamps in the future extend the skew. The margin gives them time to do so.
+                    let until_ms = to.wall_ms.max(from_ms).saturating_add(JUMP_TOLERANCE_MS);
+                    for table in catalog.archive.recovery_days.keys() {
+                        clocks.add_skew(*table, Skew { from_ms, until_ms, is_open: true, is_stored: false });
+                    }
+                }
+            }
             ClockChange::Advance { .. } => {}
             ClockChange::AddSkew { table, from_ms, until_ms } => {
                 clocks.add_skew(table, Skew { from_ms, until_ms, is_open: true, is_stored: false });
@@ -186,11 +240,11 @@ pub fn is_new_skew(catalog: &Catalog, table: TableId, timestamp_ms: u64, now_ms:
     !catalog.archive_clocks.skews_of(table).iter().any(covers)
 }
 
-/// Removes the skews that no chain reaches any more, and resets the retention clock of an empty archive.
+/// Removes the skews that no chain reaches any more, and resets the clocks of an empty archive.
 pub(super) fn prune(catalog: &mut Catalog) {
     let (inventory, clocks) = (&catalog.archive, &mut catalog.archive_clocks);
     if inventory.chains.is_empty() {
-        clocks.retention = RetentionClock::default();
+        *clocks = Clocks::default();
     }
     clocks.skews.retain(|table, skews| {
         let first_ms = inventory.chains_of(*table).map(|chain| chain.from_ms).min();

@@ -21,6 +21,14 @@ impl World {
         self.step(ArchiveChange::Clock(change)) == Ok(Outcome::Done)
     }
 
+    /// The wall clock runs for `uptime_ms` and jumps by `jump_ms`. The leader then saves the retention clock.
+    fn advance(&mut self, uptime_ms: u64, jump_ms: i64) {
+        self.now_ms = (self.now_ms + uptime_ms).saturating_add_signed(jump_ms);
+        let from = self.catalog.archive_clocks.retention;
+        let to = from.advanced(self.now_ms, uptime_ms, DAY_MS);
+        assert!(self.clock(ClockChange::Advance { from, to, uptime_ms }));
+    }
+
     fn add_skew(&mut self, from_ms: u64, until_ms: u64) -> bool {
         self.clock(ClockChange::AddSkew { table: self.table, from_ms, until_ms })
     }
@@ -54,7 +62,8 @@ fn the_retention_clock_ignores_a_jump_that_does_not_last() {
         let wrong = start.advanced(wrong_ms, 0, DAY_MS).advanced(wrong_ms + HOUR_MS, HOUR_MS, DAY_MS);
         assert_eq!(wrong.now_ms, start.now_ms + HOUR_MS);
         let right_ms = wrong.now_ms + JUMP_TOLERANCE_MS;
-        assert_eq!(wrong.advanced(right_ms, 0, DAY_MS), RetentionClock { now_ms: right_ms, jump_ms: 0, waited_ms: 0 });
+        let right = RetentionClock { now_ms: right_ms, jump_ms: 0, waited_ms: 0, wall_ms: right_ms };
+        assert_eq!(wrong.advanced(right_ms, 0, DAY_MS), right);
     }
 }
 
@@ -72,13 +81,59 @@ fn the_retention_clock_accepts_a_jump_after_its_length_or_a_day() {
 }
 
 #[test]
+fn correcting_a_forward_jump_refuses_all_times_since_that_jump() {
+    const HOUR: i64 = HOUR_MS as i64;
+    // Before and after the retention clock has accepted the jump.
+    for wrong_for_ms in [HOUR_MS / 2, 8 * HOUR_MS] {
+        let mut world = upgraded();
+        world.recover(Some(35));
+        world.copy();
+        world.advance(HOUR_MS, 0);
+        let jumped_ms = world.now_ms;
+        world.advance(0, HOUR);
+        world.advance(wrong_for_ms, 0);
+        assert!(world.skews().is_empty(), "it may have been downtime");
+        world.advance(0, 60_000 - HOUR);
+        assert_eq!(world.skews(), [(jumped_ms, world.now_ms + JUMP_TOLERANCE_MS)]);
+        // A partition reports its timestamps in the future.
+        world.add_skew(world.now_ms, world.now_ms + HOUR_MS);
+        assert_eq!(world.skews(), [(jumped_ms, world.now_ms + HOUR_MS)]);
+    }
+}
+
+#[test]
+fn a_jump_back_corrects_the_earliest_forward_jump_of_its_length_and_each_only_once() {
+    // Jumps in hours, a day apart, and the jump at which the last one makes a skew begin.
+    let cases: [(&[i64], Option<usize>); 5] = [
+        (&[-1], None),
+        (&[5, -1], None),
+        (&[5, 1, 5, 1, -1], Some(1)),
+        (&[1, 1, -1, -1], Some(0)),
+        (&[1, -1, -1], None),
+    ];
+    for (jumps, expected) in cases {
+        let mut world = upgraded();
+        world.recover(Some(35));
+        world.copy();
+        let mut jumped_ms = Vec::new();
+        for hours in jumps {
+            world.catalog.archive_clocks.skews.clear();
+            world.advance(DAY_MS, 0);
+            jumped_ms.push(world.now_ms);
+            world.advance(0, hours * HOUR_MS as i64);
+        }
+        assert_eq!(world.skews().first().map(|skew| skew.0), expected.map(|place| jumped_ms[place]), "{jumps:?}");
+    }
+}
+
+#[test]
 fn a_clock_that_is_behind_does_not_shorten_retention() {
     let mut world = upgraded();
     world.recover(Some(35));
     let (chain, right_ms) = (world.copy(), world.now_ms);
     let (from, to) = (RetentionClock::default(), RetentionClock { now_ms: right_ms, ..RetentionClock::default() });
-    assert!(world.clock(ClockChange::Advance { from, to }));
-    assert!(!world.clock(ClockChange::Advance { from, to: RetentionClock { now_ms: 1, ..to } }));
+    assert!(world.clock(ClockChange::Advance { from, to, uptime_ms: 0 }));
+    assert!(!world.clock(ClockChange::Advance { from, to: RetentionClock { now_ms: 1, ..to }, uptime_ms: 0 }));
     world.now_ms -= 50 * DAY_MS;
     world.chain(chain, ChainChange::Break { reason: "away".into() });
     assert_eq!(world.catalog.archive.chain(world.table, chain).unwrap().until_ms(), Some(right_ms));
