@@ -110,6 +110,11 @@ impl Inventory {
         Some(self.window(table).first()?.from_ms.max(self.period_from_ms(table, now_ms)?))
     }
 
+    /// Whether point-in-time recovery is on, but has no time to restore until its next chain has begun.
+    pub fn is_recovery_starting(&self, table: TableId) -> bool {
+        self.recovery_days.contains_key(&table) && self.window(table).is_empty()
+    }
+
     fn period_from_ms(&self, table: TableId, now_ms: u64) -> Option<u64> {
         self.recovery_days.get(&table).map(|days| now_ms.saturating_sub(u64::from(*days) * DAY_MS))
     }

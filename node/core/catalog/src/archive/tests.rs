@@ -136,6 +136,20 @@ fn a_broken_chain_fails_its_backups_and_the_window_begins_anew() {
 }
 
 #[test]
+fn recovery_is_starting_until_its_first_chain_or_the_successor_of_a_broken_one_has_begun() {
+    let mut world = World::new();
+    let is_starting = |world: &World| world.catalog.archive.is_recovery_starting(world.table);
+    assert!(!is_starting(&world));
+    world.recover(Some(35));
+    for _ in 0..2 {
+        assert!(is_starting(&world));
+        let chain = world.copy();
+        assert!(!is_starting(&world));
+        assert!(world.chain(chain, ChainChange::Break { reason: "away".into() }));
+    }
+}
+
+#[test]
 fn a_backup_keeps_its_chain_and_serves_one_restore_at_a_time() {
     let mut world = World::new();
     let (backup, chain) = (world.backup(daily()), world.copy());

@@ -88,6 +88,7 @@ impl Backups {
         let now_ms = self.0.environment.clock.wall_ms();
         let window =
             catalog.table(table).and_then(|one| Some((one.clone(), catalog.archive.earliest_ms(one.id, now_ms)?)));
+        let is_starting = catalog.table(table).is_some_and(|one| catalog.archive.is_recovery_starting(one.id));
         match (wanted, window) {
             (Wanted::Backup(id), _) => match backup_named(catalog, id)? {
                 backup if backup.table.name == table => Ok(Source::Backup(backup.clone())),
@@ -100,6 +101,11 @@ impl Backups {
                 "that time is out of range: {table} can be restored to any time from {} until now, which is {}",
                 show::moment(from_ms),
                 show::moment(now_ms)
+            ))),
+            // The latest backup may be weeks old, so it is no substitute for the latest state.
+            (Wanted::At(_) | Wanted::Latest, None) if is_starting => Err(Status::unavailable(format!(
+                "point-in-time recovery of {table} is starting, and has no time to restore yet: try again shortly, or \
+                 name a backup with --backup. `stator status` says if the archive is failing"
             ))),
             (Wanted::At(_), None) => Err(Status::failed_precondition(format!(
                 "there is no table {table} with point-in-time recovery: `stator backup list {table}` shows its backups. For \
