@@ -158,7 +158,8 @@ fn item_change(record: ChangeRecord, table: &TableDescription, state: &ReadState
 
 /// A write happens at its version, so that all items of a transaction have the time of its decision. In a global table
 /// some versions only order conflicting writes and may be much older than the change. Those changes happen when they
-/// are applied: expiries, backdated writes, and writes of other regions.
+/// are applied: expiries, backdated writes, and writes of other regions. A version that was raised above one in the
+/// future is later than the decision, so its transaction may be torn: `docs/design/archive.md`, "Cuts".
 fn happened_ms(record: &ChangeRecord, state: &ReadState) -> u64 {
     if is_foreign(record.timestamp, state)
         || record.by == ChangedBy::TimeToLive
