@@ -260,7 +260,8 @@ impl Replicas {
             return Ok(());
         }
         if global.is_deleting(own) && self.node.catalog().format() >= REPLICA_DELETION_FORMAT {
-            let drained = tell_all(&self.node, table, &FenceWrites { version: global.version() }).await?;
+            let drained =
+                tell_all(&self.node, table, &FenceWrites::UntilReplicate { version: global.version() }).await?;
             if drained.contains(&Some(false)) {
                 return Ok(());
             }

@@ -11,6 +11,7 @@ use stator_catalog::{
         ArchiveChange, Backup, BackupChange, BackupKind, BackupState, ChainState, SAFEGUARDS_FORMAT, is_backup_due,
     },
 };
+use stator_partition::regions::FenceWrites;
 use std::{sync::Arc, time::Duration};
 
 /// A chain may have thousands of small segments, and the store may be far.
@@ -49,7 +50,10 @@ impl Backups {
         let (chain, key) =
             ((backup.table.id, backup.chain), Folder::new(&backup.table.name, backup.chain).manifest(Some(backup.id)));
         Ok(match step {
-            Step::Cut => BackupChange::CutOn(backup.chain, archive.cut_now(backup.table.id).await?),
+            Step::Cut => {
+                self.fence_deleted_table(backup).await?;
+                BackupChange::CutOn(backup.chain, archive.cut_now(backup.table.id).await?)
+            }
             Step::Store { at_ms } => {
                 let files = Arc::unwrap_or_clone(archive.point(chain, at_ms).await?.manifest);
                 let label =
@@ -72,6 +76,19 @@ impl Backups {
                 BackupChange::Forget
             }
         })
+    }
+
+    /// Stops clients' writes before the last backup of a deleted table is cut, because a node with an outdated catalog
+    /// still routes them. Returns `NotYet` while a transaction is prepared, because it could commit after the cut.
+    async fn fence_deleted_table(&self, backup: &Backup) -> Result<(), ArchiveError> {
+        if backup.kind != BackupKind::System || self.0.node.catalog().format() < SAFEGUARDS_FORMAT {
+            return Ok(());
+        }
+        let drained = self.0.archive.ask_all(backup.table.id, &FenceWrites::Permanently).await?;
+        if drained.contains(&false) {
+            return Err(ArchiveError::NotYet("the table's last transactions are being finished"));
+        }
+        Ok(())
     }
 
     /// Files of point-in-time recovery may have lain there for long, and nobody has read them. A table is deleted on the word of its last backup.

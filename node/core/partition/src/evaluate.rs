@@ -109,7 +109,7 @@ impl Turn<'_> {
         if self.call.birth.wall_ms < reading.mark_ms() && self.call.command.is_clients_write() {
             return Ok(self.refused(Refusal::TooOld));
         }
-        // Not a final refusal: the deletion may be taken back, and then a late attempt can still be applied.
+        // Not a final refusal: a replica's deletion may be taken back, and then a late attempt can still be applied.
         if self.call.command.is_clients_write() && reading.is_fenced() {
             return Ok(self.refused(Refusal::Unavailable("the table is being deleted in this region".to_owned())));
         }

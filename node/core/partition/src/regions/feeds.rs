@@ -4,7 +4,9 @@
 //! more than [`LOG_BYTES_MAX`] of change records.
 
 use super::{
-    LOG_BYTES_MAX, RegionFeedStatus, Replicate, nothing_copied, tombstones,
+    LOG_BYTES_MAX, RegionFeedStatus, Replicate,
+    fence::FINAL_VERSION,
+    nothing_copied, tombstones,
     watermarks::{self, Watermark, Watermarks},
 };
 use crate::{
@@ -139,6 +141,8 @@ pub enum RegionsChange {
     RaiseFloor(u64),
     /// Since cluster format 5.
     Fence,
+    /// Since cluster format 5.
+    FencePermanently,
 }
 
 first_version!(1, WithoutFloor => "regions of a partition", RegionsChange => "change of a partition's regions");
@@ -253,6 +257,19 @@ impl Regions {
         }
     }
 
+    fn fence_permanently(&mut self, at: &mut Applying<'_>) {
+        // A table that never had replicas has no row yet. Its `own` is never read, because `sent` stays empty.
+        let regions = self.0.as_deref().cloned().unwrap_or_else(|| InRegions {
+            version: 0,
+            own: RegionId(0),
+            sent: BTreeMap::new(),
+            watermarks: Watermarks::default(),
+            floor_ms: 0,
+            is_fenced: false,
+        });
+        self.put(InRegions { version: FINAL_VERSION, is_fenced: true, ..regions }, at);
+    }
+
     fn replicate(&mut self, Replicate { version, region, to, lost }: Replicate, at: &mut Applying<'_>) {
         let known = self.0.as_deref().cloned();
         let (known, mut watermarks) = known.map(|regions| (regions.sent, regions.watermarks)).unwrap_or_default();
@@ -329,6 +346,10 @@ impl parts::InFlight<RegionsChange> for RegionsInFlight {
         if *change == RegionsChange::Fence {
             self.is_fenced = Some((true, entry));
         }
+        if *change == RegionsChange::FencePermanently {
+            self.version = Some((FINAL_VERSION, entry));
+            self.is_fenced = Some((true, entry));
+        }
         if let RegionsChange::RaiseFloor(floor_ms) = change {
             self.floor_ms = self.floor_ms.max(*floor_ms);
         }
@@ -374,6 +395,7 @@ impl Part for Regions {
                     self.put(InRegions { is_fenced: true, ..regions }, at);
                 }
             }
+            RegionsChange::FencePermanently => self.fence_permanently(at),
             RegionsChange::Hear(watermark) => {
                 let Some(mut regions) = self.0.as_deref().cloned() else { return };
                 watermarks::note(&mut regions.watermarks, watermark);

@@ -111,21 +111,24 @@ fn a_late_list_of_regions_does_not_undo_a_newer_one_that_is_in_flight() {
 fn a_fence_refuses_only_clients_writes_and_ends_with_the_next_list_of_regions() {
     let is_unavailable = |reply: Result<Reply, Refusal>| matches!(reply, Err(Refusal::Unavailable(_)));
     let mut leader = hand::joined();
-    leader.evaluate(&FenceWrites { version: 1 }.into());
+    leader.evaluate(&FenceWrites::UntilReplicate { version: 1 }.into());
     assert!(is_unavailable(leader.write(&command("put a=1"))), "the fence is in flight");
     assert!(is_unavailable(leader.write(&command("delete a=1"))), "the fence is applied");
-    assert!(changes_nothing(&mut leader, FenceWrites { version: 1 }));
+    assert!(changes_nothing(&mut leader, FenceWrites::UntilReplicate { version: 1 }));
     assert_eq!(checked(&leader.replica).findings, Vec::<String>::new());
     tell(&mut leader, Merge { items: vec![hand::written("put a=2", 500, hand::ONE)] });
     tell(&mut leader, hand::lies_in(2, &[hand::ONE], &[]));
-    assert!(is_unavailable(leader.write(&FenceWrites { version: 1 }.into())), "a late fence is refused");
+    assert!(
+        is_unavailable(leader.write(&FenceWrites::UntilReplicate { version: 1 }.into())),
+        "a late fence is refused"
+    );
     leader.write(&command("put a=1")).expect("the deletion was taken back");
-    assert_ends_with_table(FenceWrites { version: 1 });
+    assert_ends_with_table(FenceWrites::UntilReplicate { version: 1 });
 }
 
 #[test]
 fn a_fenced_partition_is_drained_only_when_its_transactions_are_finished() {
-    let (mut leader, fence) = (hand::joined(), FenceWrites { version: 1 });
+    let (mut leader, fence) = (hand::joined(), FenceWrites::UntilReplicate { version: 1 });
     let transaction = TransactionId { birth: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
     let (home, writes) = (Place { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
     leader.evaluate(&Prepare { transaction, home, writes, request: None }.into());
@@ -135,4 +138,34 @@ fn a_fenced_partition_is_drained_only_when_its_transactions_are_finished() {
     leader.write(&Finish { transaction, committed }.into()).expect("a fence lets transactions finish");
     assert!(tell(&mut leader, fence));
     assert_eq!(ask(&leader, hand::next_for(hand::ONE)).items.len(), 1);
+}
+
+#[test]
+fn a_permanent_fence_refuses_writes_and_drains_a_table_without_replicas() {
+    let (mut leader, fence) = (Leader::of(table(false, false)), FenceWrites::Permanently);
+    let transaction = TransactionId { birth: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
+    let (home, writes) = (Place { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
+    leader.evaluate(&Prepare { transaction, home, writes, request: None }.into());
+    leader.evaluate(&fence.into());
+    for stage in ["in flight", "applied"] {
+        assert!(matches!(leader.write(&command("put a=2")), Err(Refusal::Unavailable(_))), "the fence is {stage}");
+        assert!(!tell(&mut leader, fence), "the transaction is not finished");
+    }
+    let committed = Some(leader.replica.state.last_timestamp());
+    leader.write(&Finish { transaction, committed }.into()).expect("a fence lets transactions finish");
+    assert!(tell(&mut leader, fence));
+    assert!(changes_nothing(&mut leader, fence));
+    assert_eq!(checked(&leader.replica).findings, Vec::<String>::new());
+    assert_ends_with_table(fence);
+}
+
+#[test]
+fn a_late_list_of_regions_does_not_lift_a_permanent_fence() {
+    let mut leader = hand::joined();
+    tell(&mut leader, FenceWrites::UntilReplicate { version: 1 });
+    leader.evaluate(&FenceWrites::Permanently.into());
+    for stage in ["in flight", "applied"] {
+        tell(&mut leader, hand::lies_in(2, &[hand::ONE], &[]));
+        assert!(matches!(leader.write(&command("put a=1")), Err(Refusal::Unavailable(_))), "the fence is {stage}");
+    }
 }
