@@ -28,7 +28,7 @@ pub enum GlobalTableChange {
     /// Takes what another region knows of a global table. This region makes its own table, or deletes it, if that says so.
     MergeReplicas {
         known: GlobalTable,
-        /// The table as the other region has it.
+        /// The table as the other region has it, or this region's own if `known` came in an answer.
         #[serde(with = "stator_format::versioned")]
         description: Box<TableDescription>,
         /// For a table that is made: as with CreateTable.

@@ -25,6 +25,8 @@ use std::{collections::BTreeSet, sync::Arc};
 const FORMER_REPLICAS_MAX: usize = 1_000;
 /// From this format on a replica is not ACTIVE while its table is still being made. All replicas of the catalog have to take the same steps.
 const MADE_FIRST_FORMAT: u32 = 4;
+/// From this format on, a replica without a stream is not activated by a description that has no stream either.
+const STREAM_REQUIRED_FORMAT: u32 = 5;
 
 pub(super) fn change(catalog: &mut Catalog, change: GlobalTableChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
     if RegionChange::check_format(catalog).is_err() {
@@ -309,12 +311,16 @@ fn note_cancellation(catalog: &mut Catalog, table: TableId, merged: &GlobalTable
 
 /// A new replica has no stream while it gets what is there already: that is no news to anybody. Begins one before the table serves.
 fn has_stream(catalog: &mut Catalog, table: TableId, theirs: &TableDescription, at: &Stamp) -> bool {
-    let (Some(view), Some(description)) = (theirs.stream().map(|stream| stream.view), catalog.tables.get(&table))
-    else {
+    let Some(description) = catalog.tables.get(&table) else { return true };
+    let view = theirs.stream().map(|stream| stream.view);
+    if view.is_none() && catalog.format < STREAM_REQUIRED_FORMAT {
         return true;
-    };
+    }
     let mut description = TableDescription::clone(description);
     if description.status == TableStatus::Active && description.stream().is_none() {
+        // `theirs` is this replica's own description if the news came in an answer, or that of another new replica.
+        // Wait for the view type: the source repeats the news with its description.
+        let Some(view) = view else { return false };
         // A table that has never had a stream cannot have too many.
         if catalog.enable_stream(&mut description, view, at).is_err() {
             return true;

@@ -273,3 +273,28 @@ proptest! {
         prop_assert_eq!(both.version() > a.version(), statuses(&both) != statuses(&a), "the version grows with every change");
     }
 }
+
+#[test]
+fn a_new_replica_that_is_called_active_in_an_answer_waits_for_its_stream() {
+    for (format, expected) in [(4, Active), (5, Creating)] {
+        let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
+        away.format = format;
+        make(&mut home, spec("t"));
+        settle(&mut home);
+        done(&mut home, asked(create_it(), "away"));
+        settle(&mut home);
+        share(&mut home, &mut away);
+        let mut answer = known(&home);
+        answer.replicas.get_mut(&own(&away)).expect("it has a replica").status = Active;
+        let news = told(answer, &described(&away));
+        done(&mut away, news.clone());
+        assert_eq!(status(&away, own(&away)), Some(expected.clone()), "its table is being created");
+        settle(&mut away);
+        done(&mut away, news);
+        assert_eq!(status(&away, own(&away)), Some(expected), "its table has no stream");
+        if format == 5 {
+            fill(&mut home, &mut away);
+            assert_eq!(status(&away, own(&away)), Some(Active));
+        }
+    }
+}
