@@ -113,7 +113,7 @@ impl Sender<'_> {
     }
 
     async fn run(&mut self) -> Result<(), SendError> {
-        self.copy_policy().await?;
+        self.copy_policy().await.inspect_err(|error| self.led.set_error(Some(error.to_string())))?;
         loop {
             let more = self.send_next().await?;
             if self.position != self.saved && self.elapsed() >= self.saved_at + SAVE_EVERY {

@@ -50,7 +50,7 @@ impl Metrics {
             forwarded_requests_failed: registry
                 .metric("forwarded_requests_failed", "Such requests to which it gave no answer"),
             failing_replicas: registry
-                .metric("failing_replicas", "ACTIVE replicas in other regions that do not accept this node's writes"),
+                .metric("failing_replicas", "Replicas in other regions that do not accept this node's writes"),
             shown: Mutex::default(),
         }
     }

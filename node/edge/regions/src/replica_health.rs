@@ -1,7 +1,7 @@
-//! Finds replicas that are listed as `ACTIVE` but do not accept this region's writes, for `stator status` and the log.
+//! Finds `ACTIVE` and `CREATING` replicas that do not accept this region's writes, for `stator status` and the log.
 //!
 //! Every node looks at the errors of its own senders. A table without writes sends nothing, so the catalog's leader
-//! also probes each replica with an empty batch, which regions of every release understand.
+//! also probes each `ACTIVE` replica with an empty batch, which regions of every release understand.
 
 use crate::{
     links::Links,
@@ -82,7 +82,7 @@ impl Links {
         });
     }
 
-    /// One line for each `ACTIVE` replica that keeps failing, as `problem: advice`. Other nodes may know of others.
+    /// One line for each replica that keeps failing, as `problem: advice`. Other nodes may know of others.
     pub fn replica_warnings(&self, catalog: &Catalog) -> Vec<String> {
         let failures = self.replica_failures.lock();
         failures.reported().filter_map(|(key, error)| warning(catalog, key, error)).collect()
@@ -92,7 +92,7 @@ impl Links {
         let (node, catalog) = (self.node(), self.node().catalog());
         let mut errors = self.sender_errors(&catalog);
         if node.leads_catalog() {
-            for keys in self.all_replicas(&catalog).chunks(CONCURRENT_PROBES_MAX) {
+            for keys in self.active_replicas(&catalog).chunks(CONCURRENT_PROBES_MAX) {
                 let refusals = join_all(keys.iter().map(|key| self.probe(&catalog, *key))).await;
                 errors.extend(refusals.into_iter().flatten());
             }
@@ -110,13 +110,14 @@ impl Links {
     /// The key of a replica that should accept writes now. An unreachable region has one warning for all its tables.
     fn expected_replica(&self, catalog: &Catalog, table: TableId, region: RegionId) -> Option<ReplicaKey> {
         let is_reachable = !self.unreachable.lock().contains_key(&catalog.regions().with_id(region)?.name);
-        active_replica(catalog, table, region).filter(|_| is_reachable)
+        receiving_replica(catalog, table, region).filter(|_| is_reachable)
     }
 
-    fn all_replicas(&self, catalog: &Catalog) -> Vec<ReplicaKey> {
+    fn active_replicas(&self, catalog: &Catalog) -> Vec<ReplicaKey> {
         let mut keys = Vec::new();
         for (table, global) in catalog.regions().tables() {
-            keys.extend(global.replicas.keys().filter_map(|region| self.expected_replica(catalog, table, *region)));
+            let active = global.replicas.keys().filter(|region| global.is(**region, &ReplicaStatus::Active));
+            keys.extend(active.filter_map(|region| self.expected_replica(catalog, table, *region)));
         }
         keys
     }
@@ -153,17 +154,27 @@ impl Links {
 }
 
 /// `None` while this region's own replica is being filled, because other regions may not know it yet.
-fn active_replica(catalog: &Catalog, table: TableId, region: RegionId) -> Option<ReplicaKey> {
+fn receiving_replica(catalog: &Catalog, table: TableId, region: RegionId) -> Option<ReplicaKey> {
     let replica = catalog.regions().table(table)?.replicas.get(&region)?;
-    let is_active = replica.status == ReplicaStatus::Active && !global_table::is_being_filled(catalog, table);
-    is_active.then_some(ReplicaKey { table, region, version: replica.version })
+    let is_receiving = matches!(replica.status, ReplicaStatus::Active | ReplicaStatus::Creating)
+        && !global_table::is_being_filled(catalog, table);
+    is_receiving.then_some(ReplicaKey { table, region, version: replica.version })
 }
 
 /// `None` if the replica has been deleted since the failure.
 fn warning(catalog: &Catalog, key: ReplicaKey, error: &str) -> Option<String> {
     let (table, region) = (catalog.table_by_id(key.table)?, catalog.regions().with_id(key.region)?);
-    let is_current = active_replica(catalog, key.table, key.region) == Some(key);
-    is_current.then(|| warning_text(&table.name, &region.name, error))
+    let is_current = receiving_replica(catalog, key.table, key.region) == Some(key);
+    let is_creating = catalog.regions().table(key.table)?.is(key.region, &ReplicaStatus::Creating);
+    let text = if is_creating { creating_warning_text } else { warning_text };
+    is_current.then(|| text(&table.name, &region.name, error))
+}
+
+fn creating_warning_text(table: &str, region: &str, error: &str) -> String {
+    format!(
+        "the new replica of table {table} in region {region} gets no items: {error}. If the table has a policy and \
+         that region runs an older release, upgrade it. Otherwise run `stator status` there"
+    )
 }
 
 fn warning_text(table: &str, region: &str, error: &str) -> String {
