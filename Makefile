@@ -1,4 +1,4 @@
-# `make run` starts one node, `make test` runs the tests. Both do all the set-up on a Debian that has only Rust and make.
+# `make run` starts one node, `make test` runs the tests. Both set up a Debian that has only Rust and make.
 # The first build takes about ten minutes on two cores; later ones take seconds.
 
 # Outside the clone: the next clone, and the next CI run, find RocksDB built.

@@ -77,11 +77,13 @@ impl CrossFeature {
             clusters.push(Cluster::at(place(region, &lines), world, wires, settings, Duration::from_secs(5)));
         }
         home.world.note(|| format!("{NAME}: {membership:?}"));
+        // A restore of a global table may tear a transaction if the regions' clocks differ: `docs/backups.md`.
+        let is_atomic = mix.is_time_steady() || clusters.len() == 1;
         CrossFeature {
             regions: Regions { clusters, lines },
             membership,
             clocks: Clocks::of(mix),
-            model: Mutex::new(Model::new(surroundings)),
+            model: Mutex::new(Model::new(surroundings, is_atomic)),
             settings: Mutex::default(),
             clients: Mutex::default(),
             is_over: AtomicBool::new(false),
@@ -160,6 +162,8 @@ impl CrossFeature {
             self.change_settings(),
             self.change_membership(),
             self.break_links(),
+            self.hold_back_partitions(),
+            self.interrupt_jobs(),
             self.restore_repeatedly(),
             self.export_repeatedly(),
         )

@@ -96,7 +96,8 @@ async fn put_in_bulk(cluster: &Cluster, mut data: Json) -> Result<(), String> {
 
 /// The answer or the refusal. What is refused may have been done by an attempt whose answer was lost.
 pub(crate) async fn answer(cluster: &Cluster, operation: Operation, body: Json) -> Result<Json, String> {
-    until(cluster, (operation, body), |status, said| (status < 500).then(|| said.clone())).await
+    let is_final = |status, said: &Json| status < 500 && !said.to_string().contains("ContinuousBackupsUnavailable");
+    until(cluster, (operation, body), |status, said| is_final(status, said).then(|| said.clone())).await
 }
 
 /// The description of a job, once it has ended.

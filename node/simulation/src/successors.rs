@@ -60,9 +60,9 @@ pub async fn hand_round(cluster: &Cluster, within: Duration) -> Result<(), Strin
 }
 
 /// One attempt. It has succeeded, too, if the partition is gone or has no other voter.
-async fn hand_on(cluster: &Cluster, id: PartitionId) -> bool {
+pub(crate) async fn hand_on(cluster: &Cluster, id: PartitionId) -> bool {
     let Some(catalog) = cluster.newest_catalog() else { return false };
-    let Some(partition) = partitions(&catalog).find(|partition| partition.id == id) else { return true };
+    let Some(partition) = catalog.partition(id) else { return true };
     let Some(from) = leader(cluster, partition) else { return false };
     let voters = partition.members.iter().filter(|member| member.role == Role::Voter && member.node != from);
     let others: Vec<_> = voters.filter_map(|member| cluster.node(member.node)).collect();
@@ -74,6 +74,9 @@ async fn hand_on(cluster: &Cluster, id: PartitionId) -> bool {
 
 /// Of the members that believe to lead, the one of the latest term.
 fn leader(cluster: &Cluster, partition: &PartitionDescription) -> Option<NodeId> {
+    if partition.id == PartitionId::CATALOG {
+        return cluster.nodes().into_iter().find(|id| cluster.node(*id).is_some_and(|node| node.leads_catalog()));
+    }
     let term_led = |node: NodeId| {
         let leadership = cluster.node(node)?.places().replica(partition.id)?.leadership();
         leadership.leads.then_some((leadership.term, node))

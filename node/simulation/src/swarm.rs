@@ -20,9 +20,9 @@ pub fn weight(workload: &str) -> u64 {
     match workload {
         "everything" => 8,
         "bank" | "transact-append" => 5,
-        "cached" | "global-index" | "restore" | cross_feature::NAME => 4,
+        "cached" | "global-index" | "restore" => 4,
         "counter" | "local-index" | "stream" => 3,
-        "tables" | "trigger" | "set" | "ttl" => 2,
+        "tables" | "trigger" | "set" | "ttl" | cross_feature::NAME => 2,
         _ => 1,
     }
 }
@@ -73,7 +73,7 @@ impl Mix {
     /// unless it has `cross-feature`.
     fn with_crossings(mut self, seed: u64, settings: &RunSettings) -> Mix {
         let dice = &mut Dice::new(seed ^ 0xc205_5fea_c205_5fea);
-        let (has_cross_feature, has_restore) = (dice.chance(200), dice.chance(50));
+        let (has_cross_feature, has_restore) = (dice.chance(150), dice.chance(50));
         if settings.workloads.is_empty() {
             self.workloads.extend(has_cross_feature.then_some(cross_feature::NAME));
             self.workloads.extend(has_restore.then_some(stator_workloads::restore::NAME));

@@ -94,6 +94,9 @@ impl ExpiryLeases {
             // This node's catalog may be older than the partition.
             return if sends_to_regions { Permission::Wait } else { Permission::Delete(expired) };
         }
+        if is(Mutant::ExpireWithoutLease) {
+            return Permission::Delete(expired);
+        }
         let (permission, needs_renewal) = by_lease;
         if needs_renewal {
             let renew = self.clone().renew(table, expired);
@@ -122,8 +125,7 @@ impl ExpiryLeases {
     async fn renew(self: Arc<ExpiryLeases>, table: TableId, expired: Window) {
         let shared = stator_regions::share_with_all(&self.node, table).await;
         let (catalog, ended_at) = (self.node.catalog(), self.node.environment().clock.elapsed());
-        let granted = (shared.is_ok() || is(Mutant::ExpireWithoutLease)).then_some(expired);
-        let attempt = Attempt { ended_at, granted, counted: BTreeSet::new() };
+        let attempt = Attempt { ended_at, granted: shared.is_ok().then_some(expired), counted: BTreeSet::new() };
         let mut attempts = self.attempts.lock();
         let was_paused = attempts.insert(table, attempt).is_some_and(|before| before.granted.is_none());
         attempts.retain(|table, _| catalog.regions().table(*table).is_some());

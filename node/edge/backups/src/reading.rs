@@ -100,7 +100,7 @@ pub struct Items {
 }
 
 impl Items {
-    /// One batch of them, at least one; `None` at the end. After an error the reading is begun anew, behind the last key.
+    /// The next batch, which is never empty; `None` at the end. After an error, start again after the last key.
     pub async fn next(&mut self) -> Result<Option<Vec<Row>>, ArchiveError> {
         loop {
             match self.merge.next(self.batch_bytes) {
@@ -155,7 +155,7 @@ impl ChangedItems {
         ChangedItems { chains: chains.collect(), part, after, fold: None, fold_bytes_max, batch_bytes }
     }
 
-    /// One batch of them in the order of their keys, at least one; `None` at the end. Items that are as they were are left out.
+    /// The next batch in key order, which is never empty; `None` at the end. Unchanged items are left out.
     pub async fn next(&mut self) -> Result<Option<Vec<ItemChange>>, ArchiveError> {
         let (mut given, mut bytes) = (Vec::new(), 0);
         while bytes < self.batch_bytes {

@@ -14,7 +14,11 @@ use stator_api::Operation;
 use stator_catalog::Promise;
 use stator_item::NodeId;
 use stator_workloads::Counts;
-use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::atomic::Ordering,
+    time::Duration,
+};
 
 /// Items that exist before the first replica, and never change.
 const INITIAL_ITEMS: u64 = 30;
@@ -32,8 +36,22 @@ pub struct Activity {
     last_value: u64,
     /// For each region, the key of its latest write and the node that got it.
     latest: BTreeMap<usize, (Key, NodeId)>,
+    /// For each region, the last keys that it has written only once.
+    recent: BTreeMap<usize, VecDeque<Key>>,
     /// The last acknowledged write of a key through a node of the home region: its cache level's number, and the time.
     written_through: BTreeMap<(Key, NodeId), (u64, Duration)>,
+}
+
+impl Activity {
+    fn note_recent(&mut self, region: usize, key: &Key) {
+        let recent = self.recent.entry(region).or_default();
+        recent.push_front(key.clone());
+        recent.truncate(4);
+    }
+
+    fn recent_elsewhere(&self, region: usize) -> Vec<Key> {
+        self.recent.iter().filter(|(other, _)| **other != region).flat_map(|(_, keys)| keys).cloned().collect()
+    }
 }
 
 fn key(writer: &str, number: u64) -> Key {
@@ -99,6 +117,7 @@ impl CrossFeature {
                 1 | 2 if writer == "a" => keys = pair().into(),
                 3..=6 => {
                     (keys, next_key) = (vec![key(writer, next_key)], next_key + 1);
+                    self.clients.lock().note_recent(region, &keys[0]);
                     let now_s = (right_wall_ms(self.now()) / 1_000) as i64;
                     write.expires_s = (self.below(2) == 0).then(|| now_s + self.below(8) as i64);
                 }
@@ -144,7 +163,7 @@ impl CrossFeature {
         }
         let mut items: Vec<Json> = keys.iter().map(|key| json!({name: write_json(key, write)})).collect();
         let always = "attribute_exists(v) OR attribute_not_exists(v)";
-        for (_, (key, _)) in self.clients.lock().latest.iter().filter(|(region, _)| **region != write.region) {
+        for key in &self.clients.lock().recent_elsewhere(write.region) {
             let check = json!({"TableName": TABLE, "Key": key_json(key), "ConditionExpression": always});
             items.push(json!({"ConditionCheck": check}));
         }

@@ -58,14 +58,16 @@ impl View {
 
 pub struct Model {
     surroundings: Arc<RunSurroundings>,
+    /// Whether a state has all items of a transaction or none.
+    is_atomic: bool,
     writes: BTreeMap<Key, Vec<Write>>,
     /// The periods in which time to live may have been enabled. The last may have no end.
     pub expiry_periods: Vec<(Duration, Option<Duration>)>,
 }
 
 impl Model {
-    pub fn new(surroundings: Arc<RunSurroundings>) -> Model {
-        Model { surroundings, writes: BTreeMap::new(), expiry_periods: Vec::new() }
+    pub fn new(surroundings: Arc<RunSurroundings>, is_atomic: bool) -> Model {
+        Model { surroundings, is_atomic, writes: BTreeMap::new(), expiry_periods: Vec::new() }
     }
 
     pub fn send(&mut self, key: &Key, write: Write) {
@@ -121,7 +123,7 @@ impl Model {
             self.check_item(key, items.get(key).copied(), view)?;
         }
         match pair().map(|key| items.get(&key)) {
-            [left, right] if left == right => Ok(()),
+            [left, right] if left == right || !self.is_atomic => Ok(()),
             halves => Err(format!("a transaction is torn: its items are {halves:?}")),
         }
     }

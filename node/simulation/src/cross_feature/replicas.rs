@@ -32,7 +32,8 @@ pub enum Membership {
 impl Membership {
     pub fn choose(dice: &mut Dice) -> Membership {
         use Membership::*;
-        [SingleRegion, Join, Delete, Disassociate, Rejoin][dice.below(5) as usize]
+        // A departure makes the remaining regions copy all items to each other, which hides lost messages.
+        [SingleRegion, Join, Join, Delete, Disassociate, Rejoin][dice.below(6) as usize]
     }
 
     pub fn regions(self) -> usize {
@@ -134,46 +135,52 @@ impl CrossFeature {
         Ok(())
     }
 
-    /// Cuts and throttles links, holds back the items of single partitions, and crashes the other regions.
+    /// Cuts and throttles links, and crashes the other regions.
     pub(super) async fn break_links(&self) -> Result<(), String> {
         let (clusters, lines) = (&self.regions.clusters, &self.regions.lines);
         let id = |region: usize| clusters[region % clusters.len()].place.region_id();
-        while clusters.len() > 1 && self.pause(1_000).await {
-            let (region, quarter) = (self.below(3) as usize, self.below(4));
-            let (one, other) = (id(region), id(region + 1 + self.below(2) as usize));
-            let fault = match self.below(7) {
+        while clusters.len() > 1 && self.pause(4_000).await {
+            let region = self.below(3) as usize;
+            let (own, others) = (id(region), [id(region + 1), id(region + 2)]);
+            let fault = match self.below(6) {
                 0 => {
-                    lines.cut(one, other);
-                    "cut from one region"
+                    lines.cut(own, others[0]);
+                    "is cut off from one region"
+                }
+                1 if region != HOME => {
+                    clusters[region].crash(NodeId(1));
+                    "crashes"
                 }
                 1 | 2 => {
-                    (1..3).for_each(|step| lines.cut(one, id(region + step)));
-                    "cut from both regions"
-                }
-                3 => {
-                    (1..3).for_each(|step| lines.limit(one, id(region + step), 8_000 << quarter));
-                    "throttled"
-                }
-                4 if region != HOME => {
-                    clusters[region].crash(NodeId(1));
-                    "crashed"
+                    let bytes_per_s = 2_000 << self.below(5);
+                    others.into_iter().for_each(|other| lines.limit(own, other, bytes_per_s));
+                    "has little bandwidth"
                 }
                 _ => {
-                    lines.filter(Box::new(move |_, _, body| match stator_format::decode(body) {
-                        Ok(Message::Merge { items, .. }) => {
-                            !items.iter().any(|item| item.key.token().0 >> 62 == quarter)
-                        }
-                        _ => true,
-                    }));
-                    "loses the items of a quarter of the tokens, like all regions"
+                    others.into_iter().for_each(|other| lines.cut(own, other));
+                    "is cut off from both regions"
                 }
             };
             self.home().world.note(|| format!("fault: region {region} {fault}"));
             self.pause(6_000).await;
             self.home().world.note(|| "the links between regions heal".to_owned());
             lines.mend_all();
-            lines.filter(Box::new(|_, _, _| true));
             clusters[1..].iter().for_each(heal);
+        }
+        Ok(())
+    }
+
+    /// Loses all messages with items of one quarter of the tokens, so that single partitions fall far behind.
+    pub(super) async fn hold_back_partitions(&self) -> Result<(), String> {
+        while self.regions.clusters.len() > 1 && self.pause(8_000).await {
+            let quarter = self.below(4);
+            self.home().world.note(|| format!("fault: quarter {quarter} of the tokens does not replicate"));
+            self.regions.lines.filter(Box::new(move |_, _, body| match stator_format::decode(body) {
+                Ok(Message::Merge { items, .. }) => items.iter().all(|item| item.key.token().0 >> 62 != quarter),
+                _ => true,
+            }));
+            self.pause(4_000).await;
+            self.regions.lines.filter(Box::new(|_, _, _| true));
         }
         Ok(())
     }

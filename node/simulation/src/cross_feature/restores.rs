@@ -12,11 +12,13 @@ use crate::{
     faults::Fault,
     round_trip::{BUCKET, answer, ended, import},
     strong_door::strong_gateway,
+    successors::hand_on,
     swarm::Mix,
 };
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::{TableStatus, archive::SKEW_TOLERANCE_MS};
+use stator_item::PartitionId;
 use stator_workloads::client::GLOBAL_INDEX;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -75,6 +77,20 @@ impl CrossFeature {
             }
             let name = format!("exported-{number}");
             self.export(&name).await.map_err(|error| format!("in {name}, {error}"))?;
+        }
+        Ok(())
+    }
+
+    /// Moves the catalog's leadership while an import is in the middle of a file. Restores and exports need no such
+    /// help, because they also start again after each error of the store.
+    pub(super) async fn interrupt_jobs(&self) -> Result<(), String> {
+        while self.pause(100).await {
+            let catalog = self.home().newest_catalog().unwrap_or_default();
+            if catalog.imports.in_progress().any(|import| import.attempts == 1 && import.progress.records > 0) {
+                self.home().world.note(|| "the catalog gets another leader".to_owned());
+                // The node that asks may die meanwhile.
+                let _ = timeout(CLIENT_WAIT, hand_on(self.home(), PartitionId::CATALOG)).await;
+            }
         }
         Ok(())
     }

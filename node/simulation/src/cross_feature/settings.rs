@@ -84,7 +84,10 @@ impl CrossFeature {
     }
 
     async fn toggle_time_to_live(&self) -> Result<(), String> {
-        let update = |enabled| json!({"TableName": TABLE, "TimeToLiveSpecification": {"Enabled": enabled, "AttributeName": "expires"}});
+        let update = |enabled| {
+            let specification = json!({"Enabled": enabled, "AttributeName": "expires"});
+            json!({"TableName": TABLE, "TimeToLiveSpecification": specification})
+        };
         let describe = || (Operation::DescribeTimeToLive, json!({"TableName": TABLE}));
         while self.pause(2_000).await {
             self.model.lock().expiry_periods.push((self.now(), None));

@@ -188,8 +188,8 @@ fn impaired(node: u64, impairment: &str) -> String {
              replace the node"
         ),
         "disk_full" => format!(
-            "the disk of node {node} is nearly full: writes are throttled, deletes go on. Enlarge the disk, or delete items \
-             or tables that have no stream, because stream records stay for 24 hours even after DeleteTable. Never \
+            "the disk of node {node} is nearly full: writes are throttled, deletes go on. Enlarge the disk, or \
+             delete items or tables that have no stream, because stream records stay for 24 hours even after DeleteTable. Never \
              delete files of the data directory"
         ),
         "clock_wrong" => format!(
