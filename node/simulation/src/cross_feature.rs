@@ -162,8 +162,6 @@ impl CrossFeature {
             self.change_settings(),
             self.change_membership(),
             self.break_links(),
-            self.hold_back_partitions(),
-            self.interrupt_jobs(),
             self.restore_repeatedly(),
             self.export_repeatedly(),
         )

@@ -66,6 +66,11 @@ impl CrossFeature {
 
     pub(super) async fn change_membership(&self) -> Result<(), String> {
         self.pause(10_000).await;
+        tokio::join!(self.hold_back_partitions(), self.join_or_leave()).1
+    }
+
+    async fn join_or_leave(&self) -> Result<(), String> {
+        self.pause(2_000).await;
         self.home().world.note(|| format!("{:?} begins", self.membership));
         match self.membership {
             Membership::SingleRegion => Ok(()),
@@ -170,18 +175,15 @@ impl CrossFeature {
         Ok(())
     }
 
-    /// Loses all messages with items of one quarter of the tokens, so that single partitions fall far behind.
-    pub(super) async fn hold_back_partitions(&self) -> Result<(), String> {
-        while self.regions.clusters.len() > 1 && self.pause(8_000).await {
-            let quarter = self.below(4);
-            self.home().world.note(|| format!("fault: quarter {quarter} of the tokens does not replicate"));
-            self.regions.lines.filter(Box::new(move |_, _, body| match stator_format::decode(body) {
-                Ok(Message::Merge { items, .. }) => items.iter().all(|item| item.key.token().0 >> 62 != quarter),
-                _ => true,
-            }));
-            self.pause(4_000).await;
-            self.regions.lines.filter(Box::new(|_, _, _| true));
-        }
-        Ok(())
+    /// Loses all messages with items of one quarter of the tokens for a while, so that single partitions fall behind.
+    async fn hold_back_partitions(&self) {
+        let quarter = self.below(4);
+        self.home().world.note(|| format!("fault: quarter {quarter} of the tokens does not replicate"));
+        self.regions.lines.filter(Box::new(move |_, _, body| match stator_format::decode(body) {
+            Ok(Message::Merge { items, .. }) => items.iter().all(|item| item.key.token().0 >> 62 != quarter),
+            _ => true,
+        }));
+        self.pause(8_000).await;
+        self.regions.lines.filter(Box::new(|_, _, _| true));
     }
 }

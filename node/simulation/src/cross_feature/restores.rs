@@ -17,7 +17,7 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
-use stator_catalog::{TableStatus, archive::SKEW_TOLERANCE_MS};
+use stator_catalog::{Catalog, TableStatus, archive::SKEW_TOLERANCE_MS, export::ExportState};
 use stator_item::PartitionId;
 use stator_workloads::client::GLOBAL_INDEX;
 use std::time::Duration;
@@ -81,18 +81,21 @@ impl CrossFeature {
         Ok(())
     }
 
-    /// Moves the catalog's leadership while an import is in the middle of a file. Restores and exports need no such
-    /// help, because they also start again after each error of the store.
-    pub(super) async fn interrupt_jobs(&self) -> Result<(), String> {
-        while self.pause(100).await {
-            let catalog = self.home().newest_catalog().unwrap_or_default();
-            if catalog.imports.in_progress().any(|import| import.attempts == 1 && import.progress.records > 0) {
-                self.home().world.note(|| "the catalog gets another leader".to_owned());
-                // The node that asks may die meanwhile.
-                let _ = timeout(CLIENT_WAIT, hand_on(self.home(), PartitionId::CATALOG)).await;
+    /// Waits for `job`. Meanwhile the catalog's leader changes once when `is_halfway` holds, so that the job resumes.
+    async fn interrupted<T>(&self, job: impl Future<Output = T>, is_halfway: impl Fn(&Catalog) -> bool) -> T {
+        let interrupt = async {
+            while !self.home().newest_catalog().is_some_and(|catalog| is_halfway(&catalog)) {
+                sleep(Duration::from_millis(10)).await;
             }
+            self.home().world.note(|| "the catalog gets another leader".to_owned());
+            hand_on(self.home(), PartitionId::CATALOG).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            result = job => result,
+            never = interrupt => never,
         }
-        Ok(())
     }
 
     /// Notes the time and waits a little. `None`: the clocks are wrong, or the latest state is to be used instead.
@@ -158,17 +161,20 @@ impl CrossFeature {
 
     /// Waits for a table that is being filled, and checks that its global index is complete as soon as it is ACTIVE.
     async fn read_and_delete(&self, table: &str) -> Result<Items, String> {
-        let status = || Some(self.home().newest_catalog()?.table(table)?.status);
         let activated = async {
-            while status() != Some(TableStatus::Active) {
+            loop {
+                let catalog = self.home().newest_catalog().unwrap_or_default();
+                if catalog.table(table).is_some_and(|table| table.status == TableStatus::Active) {
+                    return Ok(());
+                }
+                let restore = catalog.archive.restores.values().find(|restore| restore.table_name == table);
+                if let Some(reason) = restore.and_then(|restore| restore.failure.as_ref()) {
+                    return Err(format!("the restore fails: {reason}"));
+                }
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        let failed = |_| {
-            let catalog = self.home().newest_catalog().unwrap_or_default();
-            format!("the table never becomes ACTIVE: {:?}", catalog.archive.restores)
-        };
-        timeout(Duration::from_secs(300), activated).await.map_err(failed)?;
+        timeout(Duration::from_secs(300), activated).await.map_err(|_| "the table never becomes ACTIVE")??;
         let indexed = self.read_index(table).await;
         let items = read_items(self.home(), table).await?;
         if let Some(indexed) = indexed {
@@ -203,13 +209,19 @@ impl CrossFeature {
         let view = point.map_or(View::between(sent, self.now()), |(_, view)| view);
         let arn =
             said["ExportDescription"].get("ExportArn").ok_or_else(|| format!("the request is refused: {said}"))?;
-        let exported = ended(home, Operation::DescribeExport, json!({"ExportArn": arn})).await?;
+        let is_within_partition = |catalog: &Catalog| {
+            let mut states = catalog.exports.in_progress().map(|export| &export.state);
+            states.any(|state| matches!(state, ExportState::Data(position) if position.after.is_some()))
+        };
+        let exporting = ended(home, Operation::DescribeExport, json!({"ExportArn": arn}));
+        let exported = self.interrupted(exporting, is_within_partition).await?;
         let manifest = exported["ExportManifest"].as_str().ok_or_else(|| format!("the export fails: {exported}"))?;
         let data = manifest.replace("manifest-summary.json", "data/");
         let lines = home.stores.lines(BUCKET, [&data, ".json.gz"]);
         let items = parse_items(&lines.into_iter().map(|mut line| line["Item"].take()).collect::<Vec<_>>())?;
         self.model.lock().check_items(&items, view)?;
-        import(home, json!({"S3Bucket": BUCKET, "S3KeyPrefix": data}), name).await?;
+        let is_within_file = |catalog: &Catalog| catalog.imports.in_progress().any(|job| job.progress.records > 0);
+        self.interrupted(import(home, json!({"S3Bucket": BUCKET, "S3KeyPrefix": data}), name), is_within_file).await?;
         compare((&items, "the export"), (&self.read_and_delete(name).await?, "its import"))
     }
 }
