@@ -83,8 +83,7 @@ fn depth_of_parentheses_costs_no_stack() {
             }
         });
     };
-    // Half of a worker thread's stack. Test programs are not optimised, so their frames are larger than the node's.
-    let thread = std::thread::Builder::new().stack_size(1024 * 1024).spawn(parse_all).expect("a thread");
+    let thread = std::thread::Builder::new().stack_size(512 * 1024).spawn(parse_all).expect("a thread");
     thread.join().expect("no overflow, no panic");
 }
 
