@@ -57,9 +57,17 @@ def overwrite(region, arguments, stop):
         due += 1 / arguments.rate
 
 
+def drop_items(response_dict, **_):
+    """The server has sent the items. Parsing them would take boto3 a minute for each Scan."""
+    page = json.loads(response_dict["body"])
+    response_dict["body"] = json.dumps(page | {"Items": []}).encode()
+
+
 def scan_seconds(region):
     """The region's CPU seconds for a full Scan."""
-    pages = region.client().get_paginator("scan").paginate(TableName=TABLE)
+    client = region.cluster.client(attempts_max=10)
+    client.meta.events.register("before-parse.dynamodb.Scan", drop_items)
+    pages = client.get_paginator("scan").paginate(TableName=TABLE)
     _, _, (used,) = measured([region], lambda: sum(page["Count"] for page in pages))
     return used
 
