@@ -115,7 +115,7 @@ impl Input {
             listed,
             manifest,
             place: progress.objects.len(),
-            skipped: progress.records + u64::from(progress.records > 0 && is(Mutant::ResumeImportLate)),
+            skipped: progress.records,
             reader: None,
         })
     }
@@ -155,7 +155,8 @@ impl Input {
         let table = worker.table()?;
         let md5 = self.manifest.as_ref().and_then(|manifest| manifest.file(&object.key)).map(|file| file.md5);
         let (mut reader, mut given) = self.reader.take().unwrap_or_else(|| {
-            let reader = reader(&self.source, &table).skipping(std::mem::take(&mut self.skipped));
+            let skipped_next = u64::from(self.skipped > 0 && is(Mutant::ResumeImportLate));
+            let reader = reader(&self.source, &table).skipping(std::mem::replace(&mut self.skipped, skipped_next));
             let reader = if let Some(md5) = md5 { reader.with_md5(md5) } else { reader };
             (if S::HAS_CONDITIONS { reader.with_conditions() } else { reader }, 0)
         });

@@ -26,6 +26,8 @@ const INITIAL_ITEMS: u64 = 30;
 const HOT_KEYS: u64 = 2;
 /// Items with the same partition key.
 const SORT_KEYS: u64 = 3;
+/// Keys of each other region that a transaction locks.
+const RECENT_KEYS: usize = 4;
 /// The 300 ms of the promise `bounded`, on the slowest clock of a run.
 const BOUNDED_AGE: Duration = Duration::from_millis(420);
 
@@ -46,7 +48,7 @@ impl Activity {
     fn note_recent(&mut self, region: usize, key: &Key) {
         let recent = self.recent.entry(region).or_default();
         recent.push_front(key.clone());
-        recent.truncate(4);
+        recent.truncate(RECENT_KEYS);
     }
 
     fn recent_elsewhere(&self, region: usize) -> Vec<Key> {
@@ -115,6 +117,12 @@ impl CrossFeature {
             match self.below(10) {
                 0 => write.value = None,
                 1 | 2 if writer == "a" => keys = pair().into(),
+                // These replicate in one message, which the receiver may have to split among its partitions.
+                1 if region != HOME => {
+                    keys = (0..RECENT_KEYS as u64).map(|step| key(writer, next_key + step * SORT_KEYS)).collect();
+                    next_key += RECENT_KEYS as u64 * SORT_KEYS;
+                    keys.iter().for_each(|key| self.clients.lock().note_recent(region, key));
+                }
                 3..=6 => {
                     (keys, next_key) = (vec![key(writer, next_key)], next_key + 1);
                     self.clients.lock().note_recent(region, &keys[0]);
