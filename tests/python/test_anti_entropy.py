@@ -26,6 +26,12 @@ def verify(region, *more):
     return done.returncode, json.loads(done.stdout)
 
 
+def completed_pass(region, after):
+    """The region's last complete pass, if its number is above `after`."""
+    tables = json.loads(stator(region, "status", "--json").stdout).get("anti_entropy", [])
+    return next((one["finished"] for one in tables if one["finished"] and one["finished"]["pass"] > after), None)
+
+
 def key(name):
     return {"writer": {"S": name}, "number": {"N": "0"}}
 
@@ -68,7 +74,7 @@ def start(tmp_path):
         region.cluster.kill()
 
 
-def test_verify_after_a_rollback_repairs_by_version_and_leaves_the_rest_to_the_operator(start, tmp_path):
+def test_pass_after_a_rollback_repairs_by_version_and_leaves_the_rest_to_the_operator(start, tmp_path):
     home, away = start()
     for name in ("same", "updated", "deleted"):
         put(home, name, "old")
@@ -88,17 +94,19 @@ def test_verify_after_a_rollback_repairs_by_version_and_leaves_the_rest_to_the_o
     shutil.rmtree(away.node.data)
     (tmp_path / "copy").rename(away.node.data)
     away.node.start().wait_ready()
-    assert items(away) == {"same": "old", "updated": "old", "deleted": "old"}
 
-    status, report = verify(home)
-    assert (status, report["repaired"], report["undecided"]) == (SOME_UNDECIDED, 2, 3)
+    report = wait_until(lambda: completed_pass(away, after=report["pass"]), 60, "the automatic pass after startup")
+    assert (report["repaired"], report["undecided"]) == (2, 3)
     assert items(away) == {"same": "old", "updated": "new"} and len(items(home)) == 5
-    shown = stator(home, "status")
+    shown = stator(away, "status")
     assert shown.returncode == clusters.DEGRADED and f"table {TABLE} differs between regions in 3" in shown.stdout
     assert "differences: 2 repaired, 3 undecided" in shown.stdout
-    assert home.cluster.metric(f'stator_anti_entropy_undecided_items{{table="{TABLE}"}}') == 3
-    assert home.cluster.metric("stator_anti_entropy_differences_total") == 5
+    assert away.cluster.metric(f'stator_anti_entropy_undecided_items{{table="{TABLE}"}}') == 3
+    assert away.cluster.metric("stator_anti_entropy_differences_total") == 5
 
+    status, report = verify(home)
+    assert (status, report["repaired"], report["undecided"]) == (SOME_UNDECIDED, 0, 3)
+    assert stator(home, "status").returncode == clusters.DEGRADED
     listed = {one["key"]["writer"]["S"]: one for one in home.node.ask("regions", "differences", TABLE)["differences"]}
     assert sorted(listed) == ["bulk", "drop", "keep"] and all(one["regions"] == [home.name] for one in listed.values())
     assert "only in us-east-1" in home.run("differences", TABLE)

@@ -14,7 +14,11 @@ use stator_catalog::{
 use stator_cluster::Node;
 use stator_item::TableId;
 use stator_regions::anti_entropy::{Limits, PassError, RateLimit, continue_pass};
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::sync::Semaphore;
 
 /// Passes that work at the same time, which bounds their memory. They take turns at every checkpoint, so a large
@@ -23,6 +27,11 @@ const WORKING_MAX: usize = 4;
 const CHANGE_MAX: Duration = Duration::from_secs(5);
 /// The longest wait between two attempts at a stalled pass.
 const RETRY_MAX: Duration = Duration::from_secs(300);
+/// A node that leads the catalog within this time of first reaching its leader assumes that the cluster has restarted.
+const STARTUP_WINDOW: Duration = Duration::from_secs(60);
+
+/// For each table, the number of the first pass that begins after this node has started.
+type StartupPasses = OnceLock<BTreeMap<TableId, u64>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AntiEntropySettings {
@@ -32,34 +41,78 @@ pub struct AntiEntropySettings {
     pub bytes_per_second: u64,
     /// Bytes of rows that one digest covers, at most 1 MiB.
     pub page_bytes: u64,
+    /// Whether every table gets a pass after the cluster has started, because its disks may have been rolled back.
+    pub pass_at_startup: bool,
 }
 
 impl Default for AntiEntropySettings {
     fn default() -> AntiEntropySettings {
-        AntiEntropySettings { interval: Duration::from_secs(86_400), bytes_per_second: 16 << 20, page_bytes: 1 << 20 }
+        AntiEntropySettings {
+            interval: Duration::from_secs(86_400),
+            bytes_per_second: 16 << 20,
+            page_bytes: 1 << 20,
+            pass_at_startup: false,
+        }
     }
 }
 
 pub(crate) fn start(node: &Arc<Node>, settings: &Settings, registry: &mut Registry) {
     metrics::register(node, registry);
-    let AntiEntropySettings { interval, bytes_per_second, page_bytes } = settings.anti_entropy;
+    let AntiEntropySettings { interval, bytes_per_second, page_bytes, pass_at_startup } = settings.anti_entropy;
     let limits = Limits { page_bytes, rate: RateLimit::new(bytes_per_second) };
-    let passes = Passes { node: node.clone(), interval, limits, working: Semaphore::new(WORKING_MAX) };
+    let startup = Arc::new(StartupPasses::new());
+    if pass_at_startup {
+        node.run("anti-entropy startup", schedule_startup_passes(node.clone(), settings.look_every, startup.clone()));
+    }
+    let passes = Passes { node: node.clone(), interval, startup, limits, working: Semaphore::new(WORKING_MAX) };
     job::start(node, settings.look_every, passes);
+}
+
+/// Sets `startup` if this node leads the catalog within [`STARTUP_WINDOW`]. Passes are identified by number and not by
+/// start time, because the clock of a restored machine may be wrong.
+async fn schedule_startup_passes(node: Arc<Node>, poll_every: Duration, startup: Arc<StartupPasses>) {
+    let environment = node.environment();
+    // The local copy may lack the latest passes until the log is replayed.
+    let catalog = loop {
+        if let Some(catalog) = node.fresh_catalog(node.deadline(CHANGE_MAX)).await {
+            break catalog;
+        }
+        environment.sleep(poll_every).await;
+    };
+    let numbers: BTreeMap<TableId, u64> =
+        catalog.anti_entropy.tables.iter().map(|(table, passes)| (*table, passes.next_number())).collect();
+    drop(catalog);
+    let end = environment.clock.elapsed() + STARTUP_WINDOW;
+    while !numbers.is_empty() && environment.clock.elapsed() < end {
+        if node.leads_catalog() {
+            tracing::info!(tables = numbers.len(), "scheduled an anti-entropy pass of each global table after startup");
+            startup.get_or_init(|| numbers);
+            return;
+        }
+        environment.sleep(poll_every).await;
+    }
 }
 
 struct Passes {
     node: Arc<Node>,
     interval: Duration,
+    startup: Arc<StartupPasses>,
     limits: Limits,
     working: Semaphore,
 }
 
-/// The number of the pass that should be running, if any.
-fn due_pass(passes: &TablePasses, replicas_version: u64, now_ms: u64, interval: Duration) -> Option<u64> {
+/// The number of the pass that should be running, if any. A pass below `number_min` is followed by another at once. It
+/// is not replaced, because frequent restarts would then keep a large table from ever being compared to its end.
+fn due_pass(
+    passes: &TablePasses,
+    replicas_version: u64,
+    number_min: u64,
+    now_ms: u64,
+    interval: Duration,
+) -> Option<u64> {
     let is_due = match (&passes.running, &passes.finished) {
         (Some(running), _) if running.replicas_version == replicas_version => return Some(running.number),
-        (None, Some(finished)) if finished.replicas_version == replicas_version => {
+        (None, Some(finished)) if finished.replicas_version == replicas_version && finished.number >= number_min => {
             // Also if the start lies in the future, because a clock was ahead.
             u128::from(now_ms.abs_diff(finished.started_ms)) >= interval.as_millis()
         }
@@ -77,7 +130,8 @@ impl Passes {
     fn due_in(&self, catalog: &Catalog, table: TableId) -> Option<u64> {
         let global = catalog.regions().table(table).filter(|_| is_replicated(catalog, table))?;
         let Some(passes) = catalog.anti_entropy.tables.get(&table) else { return Some(1) };
-        due_pass(passes, global.version(), self.node.environment().clock.wall_ms(), self.interval)
+        let number_min = self.startup.get().and_then(|numbers| numbers.get(&table)).copied().unwrap_or(0);
+        due_pass(passes, global.version(), number_min, self.node.environment().clock.wall_ms(), self.interval)
     }
 
     /// Logs the differences that were found since `before`, and the end of the pass.
@@ -167,7 +221,17 @@ mod tests {
             (&running, 7, 99_000, Some(4)),
             (&running, 8, 50_000, Some(5)),
         ] {
-            assert_eq!(due_pass(passes, replicas_version, now_ms, Duration::from_secs(10)), expected, "{now_ms}");
+            assert_eq!(due_pass(passes, replicas_version, 0, now_ms, Duration::from_secs(10)), expected, "{now_ms}");
         }
+    }
+
+    #[test]
+    fn pass_from_before_startup_is_completed_and_followed_by_exactly_one_more() {
+        let pass = |number| Some(Pass { number, ..Pass::default() });
+        let due =
+            |running, finished| due_pass(&TablePasses { running, finished, progress_ms: 0 }, 0, 5, 0, Duration::MAX);
+        assert_eq!(due(pass(4), pass(3)), Some(4));
+        assert_eq!(due(None, pass(4)), Some(5));
+        assert_eq!(due(None, pass(5)), None);
     }
 }

@@ -32,6 +32,7 @@ impl From<AntiEntropy> for AntiEntropySettings {
         AntiEntropySettings {
             interval: verify_every,
             bytes_per_second: verify_rate.0,
+            pass_at_startup: true,
             ..AntiEntropySettings::default()
         }
     }
