@@ -206,6 +206,7 @@ pub(super) fn failed_replicas(catalog: &Catalog) -> Vec<String> {
         let Some(table) = catalog.table_by_id(id) else { continue };
         for replica in global.replicas.values() {
             if let ReplicaStatus::Failed(reason) = &replica.status {
+                let reason = reason.trim_end_matches('.');
                 warnings.push(format!(
                     "the replica of table {} in region {} is CREATION_FAILED: {reason}. Remove the cause, then delete \
                      the replica and create it again with `aws dynamodb update-table --replica-updates`",

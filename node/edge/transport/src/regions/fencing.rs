@@ -23,6 +23,7 @@ const RECHECK_AFTER: Duration = Duration::from_secs(2);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 const ADVICE: &str = "If this cluster is a copy, stop it and use `stator clone` instead. If it is to replace the \
     other one, stop that and restart this one";
+const TEMPORARY: &str = "After a restart or move, this ends by itself within about 20 seconds";
 
 /// Why a caller is refused. The texts appear in the caller's log and status, after the name of this region.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -31,10 +32,18 @@ pub(super) enum Rejection {
     #[error("it refuses this node as a copy, because another process runs as node {node} at {address}. {}", ADVICE)]
     Duplicate { node: u64, address: String },
     /// Temporary, because the other nodes may not have heard of a restart yet.
-    #[error("it refuses this node, because the cluster at {address} does not know this process. {}", ADVICE)]
+    #[error(
+        "it refuses this node, because the cluster at {address} does not know this process. {}. {}",
+        TEMPORARY,
+        ADVICE
+    )]
     NotAMember { address: String },
     /// Temporary, because the other process may have just stopped.
-    #[error("it refuses this node, because another process has just called it as node {node}. {}", ADVICE)]
+    #[error(
+        "it refuses this node, because another process has just called it as node {node}. {}. {}",
+        TEMPORARY,
+        ADVICE
+    )]
     InUse { node: u64 },
     #[error("its node is stopping")]
     Stopping,
