@@ -28,6 +28,7 @@ pub(super) async fn begin(admin: &Administration, request: Begin) -> Result<Begu
              --table-name {name} --point-in-time-recovery-specification PointInTimeRecoveryEnabled=true"
         ))
     })?;
+    admin.archive.check_not_leased().map_err(|error| Status::failed_precondition(error.to_string()))?;
     ClockSkews(&admin.archive).detect(table.id).await.map_err(|error| Status::unavailable(error.to_string()))?;
     let cut_ms = match time_ms {
         Some(time_ms) => time_ms,

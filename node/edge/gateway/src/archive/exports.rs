@@ -18,6 +18,7 @@ pub(super) async fn start(handler: &mut OperationHandler<'_>) -> Result<(), ApiE
         know_recovery(handler, &table).await?;
         if let Some(earliest_ms) = handler.gateway.tables.catalog().archive.earliest_ms(table.id, cut_ms) {
             input.fit_into_window(earliest_ms);
+            handler.archive()?.check_not_leased().map_err(|error| refusal(handler, error, ""))?;
             let detected = ClockSkews(handler.archive()?).detect(table.id).await;
             detected.map_err(|error| refusal(handler, error, ""))?;
         }
