@@ -79,6 +79,12 @@ def test_a_cluster_that_goes_back_to_older_data_restores_none_of_what_it_gave_up
     fill(client, "orders", range(5, 5 + written))
     wait_until(lambda: FORKED in warnings(node), what="the warning")
     check_restores(node, client, numbered(5 + written))
+    restore = ["archive", "restore", tmp_path / "archive", "--table", "orders", "--to", "chosen"]
+    original, *_, own = sorted(path.name for path in tmp_path.glob("archive/manifests/orders/*"))
+    for said in (stator(node, *restore, exits=1), stator(node, "archive", "list", tmp_path / "archive")):
+        assert "more than one history" in said and f"--chain {original}" in said and f"--chain {own}" in said
+    stator(node, *restore, "--chain", original)
+    assert items(client, "chosen") == numbered(5) + numbered(100, 104)
     assert not list(tmp_path.glob("archive/data/orders/*/forked-*"))
 
 
@@ -94,6 +100,7 @@ def test_a_copy_of_a_cluster_writes_and_deletes_nothing_until_the_original_stops
     stator(clone, "backup", "delete", backup)
     wait_until(lambda: LEASED in warnings(clone), what="the warning")
     assert LEASED in stator(clone, "backup", "create", "orders", exits=1) and LEASED in clone.log.read_text()
+    assert LEASED in stator(clone, "export", "orders", "--to", tmp_path / "exported", exits=1)
 
     fill(client, "orders", range(5, 8))
     check_restores(node, client, numbered(8))
@@ -138,6 +145,29 @@ def test_starting_an_older_copy_leaves_the_later_history_restorable(start, tmp_p
     assert items(client, "then") == numbered(6)
     check_restores(node, client, numbered(9))
     assert FORKED not in warnings(node)
+
+
+def test_a_rollback_of_the_archive_restarts_recovery_and_reports_the_lost_backup(start, tmp_path):
+    archive = tmp_path / "archive"
+    node, client = start()
+    protected(node, client, tmp_path)
+    lease, before = (archive / "stator-lease.json").read_bytes(), set(archive.rglob("*"))
+    fill(client, "orders", range(5, 9))
+    backup = back_up(node, "orders")
+    for path in {*archive.rglob("log-*"), *archive.rglob("backup-*")} - before:
+        path.unlink(missing_ok=True)
+
+    def is_noticed():
+        # Repeated, because a renewal that has already begun overwrites the file.
+        (tmp_path / "lease").write_bytes(lease)
+        (tmp_path / "lease").replace(archive / "stator-lease.json")
+        return f"has lost the backup {backup}" in warnings(node)
+
+    wait_until(is_noticed, what="the warning about the backup")
+    wait_until(lambda: "began anew" in warnings(node), what="the warning about recovery")
+    stator(node, "backup", "delete", backup)
+    assert "has lost the backup" not in warnings(node)
+    check_restores(node, client, numbered(9))
 
 
 @pytest.mark.parametrize(("pattern", "harm"), [("log-*", cut), ("copy-*", change)])

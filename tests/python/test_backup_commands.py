@@ -174,12 +174,19 @@ def test_a_restore_of_a_table_that_was_created_again_names_the_backup_of_the_del
     drop_table(client, orders)
     wait_until(lambda: orders not in client.list_tables()["TableNames"])
     create_table(client, orders)
-    recover(client, orders)
     (last,) = backups(node, orders)
+    assert f"--backup {last['id']}" in stator(node, "restore", orders, "--to", f"{orders}-new", exits=1)
+    recover(client, orders)
     said = stator(node, "restore", orders, "--to", f"{orders}-new")
     assert "is restored with 0 items" in said and f"--backup {last['id']}" in said
     said = stator(node, "restore", orders, "--to", f"{orders}-old", "--backup", last["id"])
     assert "is restored with 30 items" in said and "--backup" not in said
+
+    drop_table(client, orders)
+    wait_until(lambda: orders not in client.list_tables()["TableNames"])
+    create_table(client, orders)
+    (second,) = {one["id"] for one in backups(node, orders)} - {last["id"]}
+    assert f"--backup {second}" in stator(node, "restore", orders, "--to", f"{orders}-third", exits=1)
 
 
 def test_a_drill_tells_later_writes_from_items_that_a_backup_lacks(client, node, orders):

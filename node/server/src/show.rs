@@ -148,6 +148,28 @@ pub fn moment(ms: u64) -> String {
     moment.and_then(|moment| moment.format(MOMENT).ok()).unwrap_or_else(|| "unknown".to_owned())
 }
 
+/// Explains that a table has several histories, and lists the options that choose among `chains`.
+pub fn histories(table: &str, chains: &[stator_backups::ChainSpan]) -> String {
+    // The text has to fit into a gRPC header.
+    const SHOWN_MAX: usize = 5;
+    let mut lines = vec![format!(
+        "the archive has more than one history of the table {table}: a cluster has run on older data, or a clock was \
+         wrong. Choose one by adding its option to `stator archive restore`:"
+    )];
+    for (is_diverged, note) in [(true, ", diverged: the cluster on older data did not have all of it"), (false, "")] {
+        let mut group: Vec<_> = chains.iter().filter(|span| span.is_diverged == is_diverged).collect();
+        group.sort_by_key(|span| std::cmp::Reverse(span.until_ms));
+        lines.extend(group.iter().take(SHOWN_MAX).map(|span| {
+            format!("  --chain {}  from {} until {}{note}", span.chain, moment(span.from_ms), moment(span.until_ms))
+        }));
+        if group.len() > SHOWN_MAX {
+            lines.push(format!("  and {} earlier ones, which `stator archive list` shows", group.len() - SHOWN_MAX));
+        }
+    }
+    lines.push("See docs/backups.md#choose-a-history".to_owned());
+    lines.join("\n")
+}
+
 /// Milliseconds since 1970 as a date of UTC, to the second.
 pub fn date(ms: u64) -> String {
     let date = i64::try_from(ms / 1_000).ok().and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());

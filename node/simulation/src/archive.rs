@@ -88,7 +88,8 @@ fn cursors_of_ended_chains(cluster: &Cluster, catalog: &Catalog) -> Vec<String> 
 
 fn files_of_forgotten_chains(cluster: &Cluster, catalog: &Catalog) -> Vec<String> {
     let folders = catalog.archive.chains.values().map(|chain| Folder::from(&**chain));
-    let prefixes: Vec<String> = folders.flat_map(|folder| [folder.data(), folder.manifests()]).collect();
+    let mut prefixes: Vec<String> = folders.flat_map(|folder| [folder.data(), folder.manifests()]).collect();
+    prefixes.push(stator_backups::DIVERGED_MARKERS.to_owned());
     let is_known = |key: &String| key == CLAIM || key == LEASE || prefixes.iter().any(|prefix| key.starts_with(prefix));
     let unknown = cluster.stores.listed_keys().into_iter().filter(|key| !is_known(key));
     unknown.map(|key| format!("{key} belongs to no chain")).collect()

@@ -1,5 +1,6 @@
 //! Why the archive does not do what it is asked.
 
+use crate::ChainSpan;
 use stator_archive::FileError;
 use stator_cluster::ChangeError;
 use stator_environment::ObjectError;
@@ -30,6 +31,9 @@ pub enum ArchiveError {
     /// A time between these two, in milliseconds since 1970, cannot be restored exactly.
     #[error("a clock was wrong at that time")]
     ClockSkew { from_ms: u64, until_ms: u64 },
+    /// Each of the candidates has the wanted moment, and they may differ.
+    #[error("the archive has more than one history of the table {table}")]
+    Ambiguous { table: String, candidates: Vec<ChainSpan> },
     #[error("the archive fails: {0}")]
     Store(#[from] ObjectError),
     #[error("{key} cannot be read: {error}")]

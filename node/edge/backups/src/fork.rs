@@ -8,7 +8,7 @@
 //! - After each upload, the leader looks for other segments at the same position, before its cursor moves. So if two
 //!   clusters write at once, at least one sees the other, and marks the fork for all readers.
 
-use crate::{Archive, ArchiveError, ChainKey};
+use crate::{Archive, ArchiveError, ChainKey, histories::mark_diverged};
 use futures::future::{try_join, try_join_all};
 use stator_archive::{Folder, ItemChange, Segment};
 use stator_catalog::archive::{Chain, ChainChange, ChainId};
@@ -85,7 +85,10 @@ impl Archive {
                 *compared_in = Some(epoch);
                 return Ok(());
             }
-            History::Diverged => break_chain(self, chain, DIVERGED).await?,
+            History::Diverged => {
+                self.check_writable().await?;
+                break_chain(self, chain, DIVERGED).await?;
+            }
             History::Forked => {
                 self.check_writable().await?;
                 mark_fork(self, chain).await?;
@@ -160,6 +163,8 @@ async fn mark_fork(archive: &Archive, chain: &Chain) -> Result<(), ArchiveError>
 }
 
 async fn break_chain(archive: &Archive, chain: &Chain, reason: &str) -> Result<(), ArchiveError> {
+    // The marker comes first, because a broken chain is not compared again.
+    mark_diverged(archive, chain).await?;
     tracing::warn!(table = chain.table_name, chain = %chain.id, "a chain is broken, as {reason}");
     archive.change_chain((chain.table, chain.id), ChainChange::Break { reason: reason.to_owned() }).await
 }

@@ -5,7 +5,7 @@
 //! sessions of its catalog, and a process writes only while the file lists its session. A leader that is not listed may
 //! replace the file once it has seen it unchanged for the lease's duration. No wall clock is read.
 
-use crate::{Archive, ArchiveError};
+use crate::{Archive, ArchiveError, rollback::RollbackCheck};
 use bytes::Bytes;
 use futures::future::join;
 use serde::{Deserialize, Serialize};
@@ -34,13 +34,20 @@ struct LeaseFile {
     /// Random, so that each renewal changes the file.
     renewal: u64,
     duration_ms: u64,
+    /// Counts the renewals, so that a rollback of the archive shows. Earlier builds do not write it.
+    sequence: Option<u64>,
 }
 
 impl LeaseFile {
     /// A damaged file lists nobody, and expires like any other.
     fn decode(stored: &[u8]) -> LeaseFile {
         let duration_ms = (INTERVALS * INTERVAL_MAX).as_millis() as u64;
-        serde_json::from_slice(stored).unwrap_or(LeaseFile { sessions: Vec::new(), renewal: 0, duration_ms })
+        serde_json::from_slice(stored).unwrap_or(LeaseFile {
+            sessions: Vec::new(),
+            renewal: 0,
+            duration_ms,
+            sequence: None,
+        })
     }
 }
 
@@ -74,11 +81,18 @@ pub(crate) struct LeaseObserver {
     unlisted: Option<Unlisted>,
     /// Rises whenever the file does not list this process, because another cluster may then write to the archive.
     pub(crate) epoch: u64,
+    /// The sequence number that this process last read or wrote; 0 if there is none.
+    sequence: u64,
+    pub(crate) rollback: RollbackCheck,
 }
 
 impl LeaseObserver {
     fn observe(&mut self, stored: Option<Bytes>, session: u64, now: Duration) -> LeaseState {
         let file = stored.map(|content| (LeaseFile::decode(&content), content));
+        if let Some(sequence) = file.as_ref().map_or(Some(0), |(file, _)| file.sequence) {
+            self.rollback.is_due |= sequence < self.sequence;
+            self.sequence = sequence;
+        }
         (self.state, self.unlisted) = match file {
             None => (LeaseState::Free, None),
             Some((file, _)) if file.sessions.contains(&session) => (LeaseState::Held, None),
@@ -138,12 +152,14 @@ impl Lease<'_> {
     }
 
     /// Registers this process and reads the lease. With `is_leader`, also renews it or takes it over when it is free.
+    /// If the file went back to an older renewal, checks the archive for missing files.
     ///
     /// # Errors
     /// [`ArchiveError::Leased`] while another cluster renews the lease.
     pub async fn maintain(self, node: NodeId, is_leader: bool) -> Result<(), ArchiveError> {
         match self.try_maintain(node, is_leader).await {
-            Ok(()) => self.0.check_not_leased(),
+            Ok(LeaseState::Held) => self.check_rollback().await,
+            Ok(_) => self.0.check_not_leased(),
             Err(error) => {
                 self.0.lease.lock().restart_wait(self.0.environment.clock.elapsed());
                 Err(error)
@@ -151,7 +167,8 @@ impl Lease<'_> {
         }
     }
 
-    async fn try_maintain(self, node: NodeId, is_leader: bool) -> Result<(), ArchiveError> {
+    /// Returns the state before the renewal.
+    async fn try_maintain(self, node: NodeId, is_leader: bool) -> Result<LeaseState, ArchiveError> {
         if self.0.tables.catalog().archive_sessions.get(&node) != Some(&self.0.session) {
             self.0.change(ArchiveChange::Session { node, id: self.0.session }).await?;
         }
@@ -159,18 +176,21 @@ impl Lease<'_> {
         let stored = self.read().await?;
         let state = self.0.lease.lock().observe(stored, self.0.session, self.0.environment.clock.elapsed());
         if !is_leader || !matches!(state, LeaseState::Held | LeaseState::Free) {
-            return Ok(());
+            return Ok(state);
         }
+        let sequence = self.0.lease.lock().sequence.saturating_add(1);
         let file = LeaseFile {
+            sequence: Some(sequence),
             sessions: self.0.tables.catalog().archive_sessions.values().copied().collect(),
             renewal: self.0.environment.random.next_u64(),
             duration_ms: (INTERVALS * self.interval()).as_millis() as u64,
         };
         self.0.store.objects.put(LEASE, serde_json::to_vec(&file).expect("numbers are JSON").into()).await?;
+        self.0.lease.lock().sequence = sequence;
         if state == LeaseState::Free {
             tracing::info!(archive = self.0.store.objects.location(), "acquired the archive's lease");
         }
-        Ok(())
+        Ok(state)
     }
 
     async fn read(self) -> Result<Option<Bytes>, ArchiveError> {
@@ -213,7 +233,7 @@ mod tests {
 
     /// Reads, at that second, a lease of 20 s that lists one session.
     fn read(observer: &mut LeaseObserver, second: u64, session: u64, renewal: u64) -> LeaseState {
-        let file = LeaseFile { sessions: vec![session], renewal, duration_ms: 20_000 };
+        let file = LeaseFile { sessions: vec![session], renewal, duration_ms: 20_000, sequence: Some(renewal) };
         observer.observe(Some(serde_json::to_vec(&file).unwrap().into()), OWN, Duration::from_secs(second))
     }
 
@@ -250,6 +270,25 @@ mod tests {
             observer.epoch
         });
         assert_eq!(epochs, [0, 0, 1, 1]);
+    }
+
+    #[test]
+    fn an_older_renewal_makes_the_rollback_check_due() {
+        let mut observer = LeaseObserver::default();
+        let is_due = [4, 4, 6, 5].map(|renewal| {
+            read(&mut observer, 0, OWN, renewal);
+            observer.rollback.is_due
+        });
+        assert_eq!(is_due, [false, false, false, true]);
+    }
+
+    #[test]
+    fn a_renewal_by_an_earlier_build_is_not_a_rollback() {
+        let mut observer = LeaseObserver::default();
+        read(&mut observer, 0, OWN, 4);
+        let stored = r#"{"sessions":[1],"renewal":7,"duration_ms":20000}"#;
+        assert_eq!(observer.observe(Some(stored.into()), OWN, Duration::ZERO), Held);
+        assert!(!observer.rollback.is_due);
     }
 
     #[test]

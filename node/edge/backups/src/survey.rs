@@ -1,7 +1,9 @@
 //! What an archive has, told from its files alone: for a day on which nothing else is left.
 
 use crate::{ArchiveError, Store};
-use stator_archive::{FileError, Manifest, layout::MANIFESTS};
+use stator_archive::{FileError, Folder, Manifest, layout::MANIFESTS};
+use stator_catalog::archive::ChainId;
+use std::collections::BTreeSet;
 
 /// A manifest, and the moments that its files have.
 pub struct Restorable {
@@ -71,13 +73,27 @@ impl Store {
     }
 
     /// The files of a table that have what is wanted, and its moment. Damage never makes an older moment pass for the latest.
-    pub async fn find(&self, table: &str, wanted: &Wanted) -> Result<(Restorable, u64), ArchiveError> {
+    /// With `chain`, only that chain and its backups count.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Ambiguous`] if the table has more than one history, and several chains have the moment.
+    pub async fn find(
+        &self,
+        table: &str,
+        wanted: &Wanted,
+        chain: Option<ChainId>,
+    ) -> Result<(Restorable, u64), ArchiveError> {
         let mut keys = self.manifests(Some(table)).await?;
         let is_known = !keys.is_empty();
         if let Wanted::Backup(id) = wanted {
             keys.retain(|key| key.ends_with(&format!("/backup-{id}.json")));
         }
-        let (mut best, mut damage) = (None::<Restorable>, None);
+        if let Some(chain) = chain {
+            let prefix = Folder::new(table, chain).manifests();
+            keys.retain(|key| key.starts_with(&prefix));
+        }
+        let mut histories = self.histories(Some(table)).await?.remove(table).unwrap_or_default();
+        let (mut best, mut damage, mut matching) = (None::<Restorable>, None, BTreeSet::new());
         for key in keys {
             let found = match self.restorable(&key).await {
                 Err(error) if error.is_lasting() => {
@@ -95,18 +111,30 @@ impl Store {
                     (best.manifest.table.id, best.until_ms) <= (found.manifest.table.id, found.until_ms)
                 }),
             };
+            histories.add(&found);
+            if is_better || !matches!(wanted, Wanted::At(_)) {
+                matching.insert(found.manifest.chain);
+            }
             best = if is_better { Some(found) } else { best };
         }
+        let is_ambiguous = histories.is_ambiguous();
+        if is_ambiguous && matching.len() > 1 {
+            let candidates = histories.chains().into_iter().filter(|span| matching.contains(&span.chain)).collect();
+            return Err(ArchiveError::Ambiguous { table: table.to_owned(), candidates });
+        }
+        // The damaged files may have had that time in another history.
+        let is_in_doubt = damage.is_some() && chain.is_none() && (is_ambiguous || histories.has_marker());
         let place = self.objects.location();
         match (best, wanted, damage) {
-            (Some(best), Wanted::At(at_ms), _) => Ok((best, *at_ms)),
+            (Some(best), Wanted::At(at_ms), _) if !is_in_doubt => Ok((best, *at_ms)),
             (Some(best @ Restorable { until_ms, .. }), _, None) => Ok((best, until_ms)),
             (_, _, Some(damage)) => Err(ArchiveError::Lost(format!(
-                "{damage}. `stator archive list` shows what is left: name that with --backup or --time"
+                "{damage}. `stator archive list` shows what is left: name that with --backup, --time or --chain"
             ))),
             (None, _, None) => {
                 let what = match wanted {
                     _ if !is_known => "nothing of a",
+                    _ if chain.is_some() => "no such chain, or not that moment in it, of the",
                     Wanted::Latest => "no whole backup of the",
                     Wanted::Backup(_) => "no such backup of the",
                     Wanted::At(_) => "other moments, but not that one, of the",

@@ -130,5 +130,8 @@ fn restore(call: backups::RestoreTableRequest) -> Value {
         Some(Moment::AtMs(at_ms)) => (None, Some(at_ms)),
         None => (None, None),
     };
-    json!({ "tableName": call.table, "targetTableName": call.target, "backupId": backup, "atMs": at_ms, "archive": call.archive })
+    json!({
+        "tableName": call.table, "targetTableName": call.target, "backupId": backup, "atMs": at_ms,
+        "archive": call.archive, "chain": call.chain,
+    })
 }

@@ -235,6 +235,9 @@ fn failed(error: ArchiveError) -> Status {
             "{}. --ignore-clock-skew restores it anyway, possibly without some writes",
             BackupError::skew_text(*from_ms, *until_ms)
         )),
+        ArchiveError::Ambiguous { table, candidates } => {
+            Status::failed_precondition(crate::show::histories(table, candidates))
+        }
         _ => Status::failed_precondition(error.to_string()),
     }
 }

@@ -30,11 +30,13 @@ type Client = BackupsClient<Channel>;
 pub async fn run(command: BackupsCommand) -> Result<(), ServerError> {
     match command {
         BackupsCommand::Backup { command, target } => backup(command, connect(&target).await?).await,
-        BackupsCommand::Restore { table, restore } => restore::run(None, table, restore).await,
+        BackupsCommand::Restore { table, restore } => restore::run(None, table, None, restore).await,
         BackupsCommand::Archive(command) => match command {
             ArchiveCommand::List { files, json } => files::list(&files, json).await,
             ArchiveCommand::Verify { files, archive_key_file } => files::verify(&files, archive_key_file).await,
-            ArchiveCommand::Restore { place, table, restore } => restore::run(Some(place), table, restore).await,
+            ArchiveCommand::Restore { place, table, chain, restore } => {
+                restore::run(Some(place), table, chain, restore).await
+            }
             ArchiveCommand::Drill { table, backup, target } => restore::drill(table, backup, &target).await,
         },
     }

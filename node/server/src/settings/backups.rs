@@ -120,6 +120,9 @@ pub enum ArchiveCommand {
         /// The table that was backed up
         #[arg(long, value_name = "NAME")]
         table: String,
+        /// Only from this chain, as `stator archive list` shows it: chooses among several histories of the table
+        #[arg(long, value_name = "ID")]
+        chain: Option<u64>,
         #[command(flatten)]
         restore: RestoreSettings,
     },

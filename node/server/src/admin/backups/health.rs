@@ -8,7 +8,7 @@ use crate::{
     },
     show,
 };
-use stator_backups::Archive;
+use stator_backups::{Archive, Lease};
 use stator_catalog::{
     Accelerated, Catalog, TableStatus,
     archive::{BackupState, ChainState, Inventory},
@@ -55,8 +55,21 @@ pub async fn own_failure(admin: &Administration, catalog: &Catalog, probe: bool)
     match admin.environment.timeout(CHECK_MAX, tried).await {
         None => format!("it does not answer within {} s", CHECK_MAX.as_secs()),
         Some(Err(error)) if error.is_of_archive() => error.to_string(),
-        Some(_) => archive.check_keys().map_or_else(|error| error.to_string(), |()| recent_failure(archive)),
+        Some(_) => archive.check_keys().map_or_else(
+            |error| error.to_string(),
+            |()| lost_backups(archive).unwrap_or_else(|| recent_failure(archive)),
+        ),
     }
+}
+
+fn lost_backups(archive: &Archive) -> Option<String> {
+    let lost = Lease(archive).lost_backups();
+    let first = lost.first()?;
+    let others = if lost.len() > 1 { format!(" and {} more", lost.len() - 1) } else { String::new() };
+    Some(format!(
+        "it went back to an older state, and has lost the backup {first}{others}. Run `stator archive verify`, make \
+         new backups, and delete those that `stator archive list` does not show"
+    ))
 }
 
 /// Why a backup may make no progress, on whichever node; else empty.

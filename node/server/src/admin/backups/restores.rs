@@ -5,7 +5,7 @@ use crate::{admin::CHANGE_MAX, show};
 use stator_backups::{ClockSkews, Wanted};
 use stator_catalog::{
     Catalog, Change, TableDescription, TableSpec, TableStatus,
-    archive::{ArchiveChange, Backup, BackupState, Restore, RestoreChange, RestoreSource, restored_spec},
+    archive::{ArchiveChange, Backup, BackupState, ChainId, Restore, RestoreChange, RestoreSource, restored_spec},
 };
 use stator_item::TableId;
 use stator_partition::archive::ShowArchive;
@@ -46,9 +46,9 @@ impl Backups {
             Some(Moment::Backup(id)) => Wanted::Backup(id),
             Some(Moment::AtMs(at_ms)) => Wanted::At(at_ms),
         };
-        let catalog = self.catalog().await;
+        let (catalog, chain) = (self.catalog().await, request.chain.map(ChainId));
         if let Some(taken) = catalog.table(target) {
-            let is_asked = |restore: &&Arc<Restore>| does(restore, table, &wanted, request.archive.as_deref());
+            let is_asked = |restore: &&Arc<Restore>| does(restore, table, (&wanted, chain), request.archive.as_deref());
             let exists = || {
                 Status::already_exists(format!(
                     "there is a table {target}: name a new one with --to. To replace it: docs/backups.md#back-under-the-old-name"
@@ -73,7 +73,7 @@ impl Backups {
             return Ok(calls::Restore { deleted_table_backup, ..self.begin(source, spec).await? });
         };
         let store = self.0.archive.store_at(Some(&location)).map_err(failed)?;
-        let (found, at_ms) = store.find(table, &wanted).await.map_err(failed)?;
+        let (found, at_ms) = store.find(table, &wanted, chain).await.map_err(failed)?;
         store.chain_key(found.manifest.key.as_ref(), &found.key).map_err(failed)?;
         if matches!(wanted, Wanted::At(_)) && !request.ignore_clock_skew {
             store.check_time(&found.manifest.folder(), at_ms).await.map_err(failed)?;
@@ -116,6 +116,14 @@ impl Backups {
                 let none = format!("{table} has neither point-in-time recovery nor a backup");
                 // Who has just deleted a table does not mean the backup before its last one.
                 match catalog.archive.latest_backup(table, Backup::is_kept).ok_or_else(|| Status::not_found(none))? {
+                    latest if catalog.table(table).is_some_and(|current| current.id != latest.table.id) => {
+                        Err(Status::failed_precondition(format!(
+                            "{table} has neither point-in-time recovery nor a backup. An earlier table of that name \
+                             was deleted: to restore that one, add --backup {}. `stator backup list {table}` shows \
+                             all backups",
+                            latest.id
+                        )))
+                    }
                     latest if latest.state == BackupState::Available => Ok(Source::Backup(latest.clone())),
                     _ => Err(Status::unavailable(format!(
                         "the latest backup of {table} is being made: wait for it, or name another with --backup"
@@ -217,7 +225,7 @@ fn drilled(table: &str) -> String {
 }
 
 /// Whether a restore that is under way is one that this request could have begun.
-fn does(restore: &Restore, table: &str, wanted: &Wanted, archive: Option<&str>) -> bool {
+fn does(restore: &Restore, table: &str, (wanted, chain): (&Wanted, Option<ChainId>), archive: Option<&str>) -> bool {
     let (location, source) = match &restore.source {
         RestoreSource::Backup(id) => (None, id.to_string()),
         RestoreSource::Chain(..) => (None, String::new()),
@@ -228,7 +236,8 @@ fn does(restore: &Restore, table: &str, wanted: &Wanted, archive: Option<&str>) 
         Wanted::Backup(id) => source.contains(id),
         Wanted::At(at_ms) => restore.at_ms == *at_ms,
     };
-    restore.source_table_name == table && location == archive && has_moment
+    let has_chain = chain.is_none_or(|chain| source.contains(&format!("/{chain}/")));
+    restore.source_table_name == table && location == archive && has_moment && has_chain
 }
 
 fn shown(table: TableId, restore: &Restore) -> calls::Restore {

@@ -77,7 +77,12 @@ fn end(faults: &[String]) -> Result<(), ServerError> {
 
 pub async fn list(files: &Files, is_json: bool) -> Result<(), ServerError> {
     let (mut rows, mut objects) = (Vec::new(), Vec::new());
-    let add = |Restorable { manifest, from_ms, until_ms, .. }| {
+    let store = open(files, &[])?;
+    let mut histories = store.histories(files.table.as_deref()).await.map_err(failed)?;
+    let add = |found: Restorable| {
+        histories.entry(found.manifest.table.name.clone()).or_default().add(&found);
+        let Restorable { manifest, from_ms, until_ms, .. } = found;
+        let chain = manifest.chain.to_string();
         let (table, backup) = (&manifest.table.name, manifest.backup.as_ref());
         let kind = backup.map_or("continuous", |backup| kind_name(backup.kind));
         let (id, name) = (backup.map(|backup| backup.id.as_str()), backup.map(|backup| backup.name.as_str()));
@@ -85,18 +90,27 @@ pub async fn list(files: &Files, is_json: bool) -> Result<(), ServerError> {
         let bytes = manifest.files().map(|(_, file)| file.bytes).fold(0, u64::saturating_add);
         objects.push(json!({
             "table": table, "kind": kind, "id": id, "name": name, "from_ms": from_ms, "until_ms": until_ms,
-            "bytes": bytes, "key_id": key_id,
+            "bytes": bytes, "key_id": key_id, "chain": chain,
         }));
         let until = if backup.is_some() { "-".to_owned() } else { show::moment(until_ms) };
         let names = [table, kind, id.unwrap_or("-"), name.unwrap_or("-")].map(|name| name.escape_debug().to_string());
-        let figures = [show::moment(from_ms), until, Size(bytes).to_string(), key(key_id.unwrap_or_default())];
+        let figures = [show::moment(from_ms), until, Size(bytes).to_string(), key(key_id.unwrap_or_default()), chain];
         rows.push(names.into_iter().chain(figures).collect());
     };
-    let faults = survey(&open(files, &[])?, files, add).await?;
+    let faults = survey(&store, files, add).await?;
+    histories.retain(|_, histories| histories.is_ambiguous());
     if is_json {
+        for object in &mut objects {
+            let is_ambiguous = object["table"].as_str().is_some_and(|table| histories.contains_key(table));
+            object["has_several_histories"] = is_ambiguous.into();
+        }
         show::line(&json!(objects).to_string());
     } else {
-        show::table(&["TABLE", "KIND", "BACKUP", "NAME", "FROM", "UNTIL", "FILES", "KEY"], rows);
+        show::table(&["TABLE", "KIND", "BACKUP", "NAME", "FROM", "UNTIL", "FILES", "KEY", "CHAIN"], rows);
+        for (table, histories) in &histories {
+            show::line("");
+            show::histories(&table.escape_debug().to_string(), &histories.chains()).lines().for_each(show::line);
+        }
     }
     end(&faults)
 }

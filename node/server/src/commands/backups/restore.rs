@@ -14,7 +14,12 @@ use stator_proto::backups::{
 };
 
 /// `place`: an archive whose files alone are read; else it is what the cluster knows of its own.
-pub async fn run(place: Option<ArchivePlace>, table: String, settings: RestoreSettings) -> Result<(), ServerError> {
+pub async fn run(
+    place: Option<ArchivePlace>,
+    table: String,
+    chain: Option<u64>,
+    settings: RestoreSettings,
+) -> Result<(), ServerError> {
     let RestoreSettings { to, backup, time, ignore_clock_skew, no_wait, cancel, target } = settings;
     let mut node = connect(&target).await?;
     let target = to.unwrap_or_else(|| table.clone());
@@ -33,6 +38,7 @@ pub async fn run(place: Option<ArchivePlace>, table: String, settings: RestoreSe
             ArchivePlace::S3(place) => place.to_string(),
         }),
         ignore_clock_skew,
+        chain,
     };
     let restore = node.restore_table(request).await.map_err(told)?.into_inner();
     announce(&table, &restore);
@@ -52,7 +58,8 @@ pub async fn run(place: Option<ArchivePlace>, table: String, settings: RestoreSe
     }
     if let Some(backup) = &restore.deleted_table_backup {
         show::line(&format!(
-            "An earlier table named {table} was deleted. To restore that one instead, add --backup {backup}"
+            "An earlier table named {table} was deleted. To restore that one instead, add --backup {backup}. \
+             `stator backup list {table}` shows the backups of all tables of that name"
         ));
     }
     Ok(())

@@ -1,0 +1,99 @@
+//! Finds the files that are lost when the archive goes back to an older state, as after the rollback of a file server.
+//!
+//! The lease gives the suspicion. A delayed renewal of a former leader looks the same, so only missing files count.
+
+use crate::{Archive, ArchiveError, Lease};
+use stator_archive::{Folder, Part};
+use stator_catalog::{
+    JobId,
+    archive::{BackupState, Chain, ChainChange, ChainId},
+};
+use stator_item::TableId;
+use stator_partition::archive::ShowArchive;
+use std::collections::{BTreeSet, VecDeque};
+
+const ROLLED_BACK: &str =
+    "the archive went back to an older state and lacks files. Backups may be lost too: run `stator archive verify`";
+
+#[derive(Default)]
+pub(crate) struct RollbackCheck {
+    /// The lease file went back, and the check has not begun yet.
+    pub(crate) is_due: bool,
+    unchecked_chains: VecDeque<(TableId, ChainId)>,
+    lost_backups: Vec<JobId>,
+}
+
+impl Lease<'_> {
+    /// The available backups whose manifests this process found missing after a rollback of the archive.
+    pub fn lost_backups(self) -> Vec<JobId> {
+        let (catalog, mut lost) = (self.0.tables.catalog(), self.0.lease.lock().rollback.lost_backups.clone());
+        lost.retain(|id| catalog.archive.backup(*id).is_some());
+        lost
+    }
+
+    /// Continues a pending check for about one interval, so that the lease is renewed in time.
+    pub(crate) async fn check_rollback(self) -> Result<(), ArchiveError> {
+        let (archive, clock) = (self.0, &self.0.environment.clock);
+        let is_due = archive.lease.lock().rollback.is_due;
+        if is_due {
+            let check = begin_check(archive).await?;
+            archive.lease.lock().rollback = check;
+        }
+        let until = clock.elapsed() + self.interval();
+        while clock.elapsed() < until {
+            let Some(id) = archive.lease.lock().rollback.unchecked_chains.pop_front() else { break };
+            if let Err(error) = check_chain(archive, id).await {
+                // It goes to the back, so that an unavailable table does not hold up the others.
+                archive.lease.lock().rollback.unchecked_chains.push_back(id);
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn begin_check(archive: &Archive) -> Result<RollbackCheck, ArchiveError> {
+    // The catalog is read first, because a backup becomes available only after its manifest is stored.
+    let catalog = archive.tables.newest(archive.deadline()).await;
+    let manifests: BTreeSet<String> = archive.store.manifests(None).await?.into_iter().collect();
+    let lost = catalog.archive.backups.values().filter(|backup| {
+        let key = Folder::new(&backup.table.name, backup.chain).manifest(Some(backup.id));
+        backup.state == BackupState::Available && !manifests.contains(&key)
+    });
+    let lost_backups: Vec<JobId> = lost.map(|backup| backup.id).collect();
+    tracing::warn!(?lost_backups, "the archive's lease went back to an older renewal: checking for missing files");
+    let unchecked_chains = catalog.archive.chains.keys().copied().collect();
+    Ok(RollbackCheck { is_due: false, unchecked_chains, lost_backups })
+}
+
+/// Breaks an open chain that lacks files, so that a new one starts.
+async fn check_chain(archive: &Archive, id: (TableId, ChainId)) -> Result<(), ArchiveError> {
+    let chain = archive.tables.catalog().archive.chains.get(&id).filter(|chain| chain.is_written()).cloned();
+    let Some(chain) = chain else { return Ok(()) };
+    if has_all_files(archive, &chain).await? {
+        return Ok(());
+    }
+    // An archive that is not mounted lacks files too.
+    archive.check().await?;
+    tracing::warn!(table = chain.table_name, chain = %chain.id, "a chain is broken, as {ROLLED_BACK}");
+    archive.change_chain(id, ChainChange::Damaged { reason: ROLLED_BACK.to_owned() }).await
+}
+
+/// Whether the segments reach every partition's cursor, and the manifest exists if it was written. The files of the
+/// copy are older than the manifest, and are checked when that is written.
+async fn has_all_files(archive: &Archive, chain: &Chain) -> Result<bool, ArchiveError> {
+    let (catalog, folder) = (archive.tables.catalog(), Folder::from(chain));
+    let statuses = archive.ask_all(chain.table, &ShowArchive).await?;
+    let partitions: Vec<u64> = catalog.routing().partitions(chain.table).map(|partition| partition.id.0).collect();
+    for (partition, status) in partitions.into_iter().zip(&statuses) {
+        let Some(cursor) = status.chains.get(&chain.id) else { continue };
+        let (after, log) = (cursor.after, cursor.log);
+        let mut part =
+            Part { partition, token: 0, after, copied_at: log.up_to, copy: Vec::new(), segments: Vec::new() };
+        let listed = archive.store.segments(&folder, partition, None).await?;
+        if part.take_segments(listed, log.settled_ms).is_none_or(|settled_ms| settled_ms < log.settled_ms) {
+            return Ok(false);
+        }
+    }
+    Ok(!chain.is_copied() || !archive.store.list(&folder.manifest(None)).await?.is_empty())
+}
