@@ -28,8 +28,8 @@ use crate::{
 };
 use model::{Items, Model, View};
 use parking_lot::Mutex;
-use replicas::Membership;
-use restores::Clocks;
+use replicas::{Membership, Replicas};
+use restores::{Clocks, Restores};
 use serde_json::{Value as Json, json};
 use settings::Settings;
 use stator_api::Operation;
@@ -153,24 +153,25 @@ impl CrossFeature {
         let recovery = json!({"PointInTimeRecoveryEnabled": true});
         let enable = json!({"TableName": TABLE, "PointInTimeRecoverySpecification": recovery});
         done(self.home(), Operation::UpdateContinuousBackups, enable).await?;
-        self.create_replicas().await
+        Replicas(self).create_replicas().await
     }
 
     async fn work(&self) -> Result<(), String> {
+        let (replicas, restores) = (Replicas(self), Restores(self));
         tokio::try_join!(
             self.run_clients(),
             self.change_settings(),
-            self.change_membership(),
-            self.break_links(),
-            self.restore_repeatedly(),
-            self.export_repeatedly(),
+            replicas.change_membership(),
+            replicas.break_links(),
+            restores.restore_repeatedly(),
+            restores.export_repeatedly(),
         )
         .map(drop)
     }
 
     /// All replicas end up with the same items and settings, and have every acknowledged write.
     async fn check(&self) -> Result<(), String> {
-        let remaining = self.remaining_regions();
+        let remaining = Replicas(self).remaining_regions();
         let items = equal_items(&remaining).await?;
         let view = View { has_all_regions: true, ..View::between(self.now(), self.now()) };
         self.model.lock().check_items(&items, view).map_err(|error| format!("in the end, {error}"))?;

@@ -41,38 +41,41 @@ impl Membership {
     }
 }
 
-impl CrossFeature {
+/// The replicas of a run, and the links between their regions.
+pub struct Replicas<'a>(pub &'a CrossFeature);
+
+impl Replicas<'_> {
     /// Starts and links the other regions, and creates the replicas that exist from the start.
-    pub(super) async fn create_replicas(&self) -> Result<(), String> {
-        if self.membership == Membership::SingleRegion {
+    pub async fn create_replicas(&self) -> Result<(), String> {
+        if self.0.membership == Membership::SingleRegion {
             return Ok(());
         }
-        for cluster in &self.regions.clusters[1..] {
+        for cluster in &self.0.regions.clusters[1..] {
             cluster.add(1.0).await?;
         }
-        self.regions.link().await?;
+        self.0.regions.link().await?;
         self.add_replica(1).await?;
-        if self.membership == Membership::Join { Ok(()) } else { self.add_replica(CHANGING).await }
+        if self.0.membership == Membership::Join { Ok(()) } else { self.add_replica(CHANGING).await }
     }
 
     /// The regions that have a replica in the end.
-    pub(super) fn remaining_regions(&self) -> Regions {
-        let mut clusters = self.regions.clusters.clone();
-        if matches!(self.membership, Membership::Delete | Membership::Disassociate) {
+    pub fn remaining_regions(&self) -> Regions {
+        let mut clusters = self.0.regions.clusters.clone();
+        if matches!(self.0.membership, Membership::Delete | Membership::Disassociate) {
             clusters.truncate(CHANGING);
         }
-        Regions { clusters, lines: self.regions.lines.clone() }
+        Regions { clusters, lines: self.0.regions.lines.clone() }
     }
 
-    pub(super) async fn change_membership(&self) -> Result<(), String> {
-        self.pause(10_000).await;
+    pub async fn change_membership(&self) -> Result<(), String> {
+        self.0.pause(10_000).await;
         tokio::join!(self.hold_back_partitions(), self.join_or_leave()).1
     }
 
     async fn join_or_leave(&self) -> Result<(), String> {
-        self.pause(2_000).await;
-        self.home().world.note(|| format!("{:?} begins", self.membership));
-        match self.membership {
+        self.0.pause(2_000).await;
+        self.0.home().world.note(|| format!("{:?} begins", self.0.membership));
+        match self.0.membership {
             Membership::SingleRegion => Ok(()),
             Membership::Join => self.add_replica(CHANGING).await,
             Membership::Delete => self.delete_replica().await,
@@ -86,8 +89,8 @@ impl CrossFeature {
 
     /// From the moment in which a replica is ACTIVE, it has the table's earlier items and its policy.
     async fn add_replica(&self, region: usize) -> Result<(), String> {
-        let (cluster, name) = (&self.regions.clusters[region], NAMES[region]);
-        self.regions.begin_replica(TABLE, name).await?;
+        let (cluster, name) = (&self.0.regions.clusters[region], NAMES[region]);
+        self.0.regions.begin_replica(TABLE, name).await?;
         let items = read_items(cluster, TABLE).await?;
         if let Some(key) = initial_keys().find(|key| !items.contains_key(key)) {
             return Err(format!("the new replica in {name} serves, but lacks {key:?}"));
@@ -96,21 +99,21 @@ impl CrossFeature {
         if policy["Policy"].is_null() {
             return Err(format!("the new replica in {name} has no policy: {policy}"));
         }
-        self.regions.await_replica(TABLE, name).await
+        self.0.regions.await_replica(TABLE, name).await
     }
 
     /// Asks the leaving region itself, or the home region.
     async fn delete_replica(&self) -> Result<(), String> {
-        let leaving = &self.regions.clusters[CHANGING];
+        let leaving = &self.0.regions.clusters[CHANGING];
         let is_accepted = |status, said: &Json| {
             let said = said.to_string();
             (status == 200 || ["NotFound", "not part of"].iter().any(|gone| said.contains(gone))).then_some(())
         };
-        if self.below(2) == 0 {
+        if self.0.below(2) == 0 {
             until(leaving, (Operation::DeleteTable, json!({"TableName": TABLE})), is_accepted).await?;
         } else {
             let delete = json!({"TableName": TABLE, "ReplicaUpdates": [{"Delete": {"RegionName": NAMES[CHANGING]}}]});
-            until(self.home(), (Operation::UpdateTable, delete), is_accepted).await?;
+            until(self.0.home(), (Operation::UpdateTable, delete), is_accepted).await?;
         }
         let is_gone = |status, _: &Json| (status == 400).then_some(());
         until(leaving, (Operation::DescribeTable, json!({"TableName": TABLE})), is_gone).await?;
@@ -118,10 +121,10 @@ impl CrossFeature {
     }
 
     async fn disassociate(&self) -> Result<(), String> {
-        let leaving = &self.regions.clusters[CHANGING];
+        let leaving = &self.0.regions.clusters[CHANGING];
         done(leaving, Operation::UpdateTable, json!({"TableName": TABLE, "DisassociationProtectionEnabled": false}))
             .await?;
-        self.is_disassociating.store(true, Ordering::Relaxed);
+        self.0.is_disassociating.store(true, Ordering::Relaxed);
         let leave = json!({"RegionName": NAMES[CHANGING], "DisassociationMode": "WAIT_FOR_REPLICATION"});
         let update = json!({"TableName": TABLE, "ReplicaUpdates": [{"Disassociate": leave}]});
         let is_accepted =
@@ -134,20 +137,20 @@ impl CrossFeature {
         let has_left = |status, said: &Json| {
             (status == 200 && !said["Table"]["Replicas"].to_string().contains(NAMES[CHANGING])).then_some(())
         };
-        for cluster in &self.regions.clusters[HOME..CHANGING] {
+        for cluster in &self.0.regions.clusters[HOME..CHANGING] {
             until(cluster, (Operation::DescribeTable, json!({"TableName": TABLE})), has_left).await?;
         }
         Ok(())
     }
 
     /// Cuts and throttles links, and crashes the other regions.
-    pub(super) async fn break_links(&self) -> Result<(), String> {
-        let (clusters, lines) = (&self.regions.clusters, &self.regions.lines);
+    pub async fn break_links(&self) -> Result<(), String> {
+        let (clusters, lines) = (&self.0.regions.clusters, &self.0.regions.lines);
         let id = |region: usize| clusters[region % clusters.len()].place.region_id();
-        while clusters.len() > 1 && self.pause(4_000).await {
-            let region = self.below(3) as usize;
+        while clusters.len() > 1 && self.0.pause(4_000).await {
+            let region = self.0.below(3) as usize;
             let (own, others) = (id(region), [id(region + 1), id(region + 2)]);
-            let fault = match self.below(6) {
+            let fault = match self.0.below(6) {
                 0 => {
                     lines.cut(own, others[0]);
                     "is cut off from one region"
@@ -157,7 +160,7 @@ impl CrossFeature {
                     "crashes"
                 }
                 1 | 2 => {
-                    let bytes_per_s = 2_000 << self.below(5);
+                    let bytes_per_s = 2_000 << self.0.below(5);
                     others.into_iter().for_each(|other| lines.limit(own, other, bytes_per_s));
                     "has little bandwidth"
                 }
@@ -166,9 +169,9 @@ impl CrossFeature {
                     "is cut off from both regions"
                 }
             };
-            self.home().world.note(|| format!("fault: region {region} {fault}"));
-            self.pause(6_000).await;
-            self.home().world.note(|| "the links between regions heal".to_owned());
+            self.0.home().world.note(|| format!("fault: region {region} {fault}"));
+            self.0.pause(6_000).await;
+            self.0.home().world.note(|| "the links between regions heal".to_owned());
             lines.mend_all();
             clusters[1..].iter().for_each(heal);
         }
@@ -177,13 +180,13 @@ impl CrossFeature {
 
     /// Loses all messages with items of one quarter of the tokens for a while, so that single partitions fall behind.
     async fn hold_back_partitions(&self) {
-        let quarter = self.below(4);
-        self.home().world.note(|| format!("fault: quarter {quarter} of the tokens does not replicate"));
-        self.regions.lines.filter(Box::new(move |_, _, body| match stator_format::decode(body) {
+        let quarter = self.0.below(4);
+        self.0.home().world.note(|| format!("fault: quarter {quarter} of the tokens does not replicate"));
+        self.0.regions.lines.filter(Box::new(move |_, _, body| match stator_format::decode(body) {
             Ok(Message::Merge { items, .. }) => items.iter().all(|item| item.key.token().0 >> 62 != quarter),
             _ => true,
         }));
-        self.pause(8_000).await;
-        self.regions.lines.filter(Box::new(|_, _, _| true));
+        self.0.pause(8_000).await;
+        self.0.regions.lines.filter(Box::new(|_, _, _| true));
     }
 }

@@ -50,11 +50,14 @@ impl Clocks {
 /// A point in time: seconds since 1970 for the request, and the writes that it has.
 type Point = (f64, View);
 
-impl CrossFeature {
-    pub(super) async fn restore_repeatedly(&self) -> Result<(), String> {
+/// The restores and exports of a run.
+pub struct Restores<'a>(pub &'a CrossFeature);
+
+impl Restores<'_> {
+    pub async fn restore_repeatedly(&self) -> Result<(), String> {
         for number in 0.. {
-            let (target, is_last) = (format!("restored-{number}"), !self.pause(2_000).await);
-            let view = match self.below(3) {
+            let (target, is_last) = (format!("restored-{number}"), !self.0.pause(2_000).await);
+            let view = match self.0.below(3) {
                 0 => Some(self.restore_backup(&target).await?),
                 _ => self.restore_point(&target).await?,
             };
@@ -69,10 +72,10 @@ impl CrossFeature {
         Ok(())
     }
 
-    pub(super) async fn export_repeatedly(&self) -> Result<(), String> {
-        self.home().stores.buckets.make(BUCKET);
+    pub async fn export_repeatedly(&self) -> Result<(), String> {
+        self.0.home().stores.buckets.make(BUCKET);
         for number in 0.. {
-            if !self.pause(4_000).await {
+            if !self.0.pause(4_000).await {
                 break;
             }
             let name = format!("exported-{number}");
@@ -84,11 +87,11 @@ impl CrossFeature {
     /// Waits for `job`. Meanwhile the catalog's leader changes once when `is_halfway` holds, so that the job resumes.
     async fn interrupted<T>(&self, job: impl Future<Output = T>, is_halfway: impl Fn(&Catalog) -> bool) -> T {
         let interrupt = async {
-            while !self.home().newest_catalog().is_some_and(|catalog| is_halfway(&catalog)) {
+            while !self.0.home().newest_catalog().is_some_and(|catalog| is_halfway(&catalog)) {
                 sleep(Duration::from_millis(10)).await;
             }
-            self.home().world.note(|| "the catalog gets another leader".to_owned());
-            hand_on(self.home(), PartitionId::CATALOG).await;
+            self.0.home().world.note(|| "the catalog gets another leader".to_owned());
+            hand_on(self.0.home(), PartitionId::CATALOG).await;
             std::future::pending().await
         };
         tokio::select! {
@@ -101,69 +104,69 @@ impl CrossFeature {
     /// Notes the time and waits a little. `None`: the clocks are wrong, or the latest state is to be used instead.
     async fn choose_point(&self) -> Option<Point> {
         let are_clocks_right = || {
-            let nodes = self.home().nodes().into_iter().filter_map(|id| self.home().node(id));
+            let nodes = self.0.home().nodes().into_iter().filter_map(|id| self.0.home().node(id));
             let errors: Vec<u64> =
-                nodes.map(|node| node.environment().clock.wall_ms().abs_diff(right_wall_ms(self.now()))).collect();
-            errors.len() == self.home().nodes().len() && errors.iter().all(|error_ms| *error_ms < 100)
+                nodes.map(|node| node.environment().clock.wall_ms().abs_diff(right_wall_ms(self.0.now()))).collect();
+            errors.len() == self.0.home().nodes().len() && errors.iter().all(|error_ms| *error_ms < 100)
         };
-        let error = match self.clocks {
-            Clocks::Right if self.below(3) > 0 => ROUNDING,
+        let error = match self.0.clocks {
+            Clocks::Right if self.0.below(3) > 0 => ROUNDING,
             Clocks::Corrected if are_clocks_right() => Duration::from_millis(SKEW_TOLERANCE_MS) + ROUNDING,
             _ => return None,
         };
-        let now = self.now();
-        self.pause(1_500).await;
+        let now = self.0.now();
+        self.0.pause(1_500).await;
         let view = View::between(now.saturating_sub(error), now + error);
         // Clocks that are ahead now may be corrected during the request, before any node has noticed the skew.
-        (self.clocks == Clocks::Right || are_clocks_right()).then(|| (right_wall_ms(now) as f64 / 1_000.0, view))
+        (self.0.clocks == Clocks::Right || are_clocks_right()).then(|| (right_wall_ms(now) as f64 / 1_000.0, view))
     }
 
     /// Whether a refusal of a point in time is justified.
     fn may_refuse(&self, said: &Json) -> bool {
         let kind = said["__type"].as_str().unwrap_or_default();
-        self.clocks != Clocks::Right && ["#InvalidRestoreTime", "#InvalidExportTime"].iter().any(|k| kind.contains(k))
+        self.0.clocks != Clocks::Right && ["#InvalidRestoreTime", "#InvalidExportTime"].iter().any(|k| kind.contains(k))
     }
 
     async fn restore_point(&self, target: &str) -> Result<Option<View>, String> {
-        let (point, sent) = (self.choose_point().await, self.now());
+        let (point, sent) = (self.choose_point().await, self.0.now());
         let mut restore = json!({"SourceTableName": TABLE, "TargetTableName": target});
         match point {
             Some((time_s, _)) => restore["RestoreDateTime"] = json!(time_s),
             None => restore["UseLatestRestorableTime"] = json!(true),
         }
-        let said = answer(self.home(), Operation::RestoreTableToPointInTime, restore).await?;
-        self.home().world.note(|| format!("restore of {point:?}: {said}"));
+        let said = answer(self.0.home(), Operation::RestoreTableToPointInTime, restore).await?;
+        self.0.home().world.note(|| format!("restore of {point:?}: {said}"));
         if point.is_some() && self.may_refuse(&said) {
             return Ok(None);
         }
         check_begun(&said)?;
-        Ok(Some(point.map_or(View::between(sent, self.now()), |(_, view)| view)))
+        Ok(Some(point.map_or(View::between(sent, self.0.now()), |(_, view)| view)))
     }
 
     async fn restore_backup(&self, target: &str) -> Result<View, String> {
-        let sent = self.now();
+        let sent = self.0.now();
         let backup =
-            done(self.home(), Operation::CreateBackup, json!({"TableName": TABLE, "BackupName": target})).await?;
+            done(self.0.home(), Operation::CreateBackup, json!({"TableName": TABLE, "BackupName": target})).await?;
         let arn = &backup["BackupDetails"]["BackupArn"];
         let is_available =
             |_, said: &Json| (said["BackupDescription"]["BackupDetails"]["BackupStatus"] == "AVAILABLE").then_some(());
-        until(self.home(), (Operation::DescribeBackup, json!({"BackupArn": arn})), is_available).await?;
-        let view = View::between(sent, self.now());
+        until(self.0.home(), (Operation::DescribeBackup, json!({"BackupArn": arn})), is_available).await?;
+        let view = View::between(sent, self.0.now());
         let restore = json!({"BackupArn": arn, "TargetTableName": target});
-        check_begun(&answer(self.home(), Operation::RestoreTableFromBackup, restore).await?)?;
+        check_begun(&answer(self.0.home(), Operation::RestoreTableFromBackup, restore).await?)?;
         Ok(view)
     }
 
     async fn check_restored(&self, table: &str, view: View) -> Result<(), String> {
         let items = self.read_and_delete(table).await?;
-        self.model.lock().check_items(&items, view)
+        self.0.model.lock().check_items(&items, view)
     }
 
     /// Waits for a table that is being filled, and checks that its global index is complete as soon as it is ACTIVE.
     async fn read_and_delete(&self, table: &str) -> Result<Items, String> {
         let activated = async {
             loop {
-                let catalog = self.home().newest_catalog().unwrap_or_default();
+                let catalog = self.0.home().newest_catalog().unwrap_or_default();
                 if catalog.table(table).is_some_and(|table| table.status == TableStatus::Active) {
                     return Ok(());
                 }
@@ -176,27 +179,27 @@ impl CrossFeature {
         };
         timeout(Duration::from_secs(300), activated).await.map_err(|_| "the table never becomes ACTIVE")??;
         let indexed = self.read_index(table).await;
-        let items = read_items(self.home(), table).await?;
+        let items = read_items(self.0.home(), table).await?;
         if let Some(indexed) = indexed {
             compare((&items, "the table"), (&parse_items(&indexed)?, "its global index"))?;
         }
-        answer(self.home(), Operation::DeleteTable, json!({"TableName": table})).await?;
+        answer(self.0.home(), Operation::DeleteTable, json!({"TableName": table})).await?;
         Ok(items)
     }
 
     /// One strong Scan of the global index. `None`: it has failed.
     async fn read_index(&self, table: &str) -> Option<Vec<Json>> {
-        let nodes = self.home().nodes().into_iter().filter_map(|id| Some((id, self.home().node(id)?)));
+        let nodes = self.0.home().nodes().into_iter().filter_map(|id| Some((id, self.0.home().node(id)?)));
         let (id, node) = nodes.max_by_key(|(_, node)| node.catalog().revision())?;
         let scan = json!({"TableName": table, "IndexName": GLOBAL_INDEX}).to_string().into();
-        let begun = spawn_request(&self.home().environment(id)?, strong_gateway(&node), Operation::Scan, scan);
+        let begun = spawn_request(&self.0.home().environment(id)?, strong_gateway(&node), Operation::Scan, scan);
         let (_, page) = end(begun, CLIENT_WAIT).await?;
         page["Items"].as_array().filter(|_| page["LastEvaluatedKey"].is_null()).cloned()
     }
 
     /// Checks the files of an export, and then their import.
     async fn export(&self, name: &str) -> Result<(), String> {
-        let (point, sent, home) = (self.choose_point().await, self.now(), self.home());
+        let (point, sent, home) = (self.choose_point().await, self.0.now(), self.0.home());
         let mut export =
             json!({"TableArn": table_arn(home), "S3Bucket": BUCKET, "S3Prefix": name, "ClientToken": name});
         if let Some((time_s, _)) = point {
@@ -206,7 +209,7 @@ impl CrossFeature {
         if point.is_some() && self.may_refuse(&said) {
             return Ok(());
         }
-        let view = point.map_or(View::between(sent, self.now()), |(_, view)| view);
+        let view = point.map_or(View::between(sent, self.0.now()), |(_, view)| view);
         let arn =
             said["ExportDescription"].get("ExportArn").ok_or_else(|| format!("the request is refused: {said}"))?;
         let is_within_partition = |catalog: &Catalog| {
@@ -219,7 +222,7 @@ impl CrossFeature {
         let data = manifest.replace("manifest-summary.json", "data/");
         let lines = home.stores.lines(BUCKET, [&data, ".json.gz"]);
         let items = parse_items(&lines.into_iter().map(|mut line| line["Item"].take()).collect::<Vec<_>>())?;
-        self.model.lock().check_items(&items, view)?;
+        self.0.model.lock().check_items(&items, view)?;
         let is_within_file = |catalog: &Catalog| catalog.imports.in_progress().any(|job| job.progress.records > 0);
         self.interrupted(import(home, json!({"S3Bucket": BUCKET, "S3KeyPrefix": data}), name), is_within_file).await?;
         compare((&items, "the export"), (&self.read_and_delete(name).await?, "its import"))
