@@ -12,7 +12,8 @@ use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_item::NodeId;
 use stator_regions::Message;
-use std::sync::atomic::Ordering;
+use std::{sync::atomic::Ordering, time::Duration};
+use tokio::time::sleep;
 
 /// The region whose replica joins or leaves.
 pub const CHANGING: usize = 2;
@@ -54,7 +55,7 @@ impl Replicas<'_> {
             cluster.add(1.0).await?;
         }
         self.0.regions.link().await?;
-        self.add_replica(1).await?;
+        tokio::join!(self.hold_back_partitions(Duration::from_secs(1)), self.add_replica(1)).1?;
         if self.0.membership == Membership::Join { Ok(()) } else { self.add_replica(CHANGING).await }
     }
 
@@ -68,12 +69,14 @@ impl Replicas<'_> {
     }
 
     pub async fn change_membership(&self) -> Result<(), String> {
-        self.0.pause(10_000).await;
-        tokio::join!(self.hold_back_partitions(), self.join_or_leave()).1
+        self.0.pause(7_000).await;
+        let hold_back = self.hold_back_partitions(Duration::from_secs(4 + self.0.below(8)));
+        tokio::join!(hold_back, self.join_or_leave()).1
     }
 
     async fn join_or_leave(&self) -> Result<(), String> {
-        self.0.pause(2_000).await;
+        // Meanwhile the partitions that are held back get writes.
+        sleep(Duration::from_secs(2)).await;
         self.0.home().world.note(|| format!("{:?} begins", self.0.membership));
         match self.0.membership {
             Membership::SingleRegion => Ok(()),
@@ -179,14 +182,14 @@ impl Replicas<'_> {
     }
 
     /// Loses all messages with items of one quarter of the tokens for a while, so that single partitions fall behind.
-    async fn hold_back_partitions(&self) {
+    async fn hold_back_partitions(&self, duration: Duration) {
         let quarter = self.0.below(4);
         self.0.home().world.note(|| format!("fault: quarter {quarter} of the tokens does not replicate"));
         self.0.regions.lines.filter(Box::new(move |_, _, body| match stator_format::decode(body) {
             Ok(Message::Merge { items, .. }) => items.iter().all(|item| item.key.token().0 >> 62 != quarter),
             _ => true,
         }));
-        self.0.pause(8_000).await;
+        sleep(duration).await;
         self.0.regions.lines.filter(Box::new(|_, _, _| true));
     }
 }
