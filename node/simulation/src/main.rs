@@ -77,6 +77,10 @@ struct Arguments {
     #[cfg(debug_assertions)]
     #[arg(long, num_args = 0.., value_delimiter = ',', conflicts_with_all = ["seed", "forever"])]
     mutants: Option<Vec<String>>,
+    /// With --seed: has the product make this mistake, to show how the seed catches it.
+    #[cfg(debug_assertions)]
+    #[arg(long, value_name = "MUTANT", requires = "seed", value_parser = parse_mutant)]
+    with_mutant: Option<stator_mutants::Mutant>,
     /// Runs at once; each is a thread of its own [default: the machine's cores].
     #[arg(long)]
     jobs: Option<usize>,
@@ -143,6 +147,8 @@ fn run_all(batches: Vec<Batch>, jobs: usize, arguments: &Arguments) -> Record {
         goes_on.then(|| runs.lock().next())?
     };
     let work = || {
+        #[cfg(debug_assertions)]
+        stator_mutants::activate(arguments.with_mutant);
         while let Some((seed, settings)) = next() {
             let outcome = run(seed, &settings);
             let mut so_far = record.lock();
@@ -232,6 +238,12 @@ fn hunt_all(names: &[String], jobs: usize) -> ExitCode {
         }
     });
     if mutants.is_empty() || survivors.into_inner() > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+#[cfg(debug_assertions)]
+fn parse_mutant(name: &str) -> Result<stator_mutants::Mutant, String> {
+    let found = stator_mutants::Mutant::ALL.iter().copied().find(|mutant| mutant.name() == name);
+    found.ok_or_else(|| "there is no such mutant: node/core/mutants lists them".to_owned())
 }
 
 fn write_trace(arguments: &Arguments, outcome: &Outcome) {

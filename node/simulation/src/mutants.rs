@@ -83,7 +83,7 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         Mutant::ReadOnFollower | Mutant::StrongAsEventual | Mutant::ReplyBeforeApplied | Mutant::LeaveIndexEntry => {
             INDEXED
         }
-        Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 112),
+        Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 131),
         Mutant::ForgetIds | Mutant::NewIdForEachAttempt | Mutant::AppliedApart => COUNTED,
         Mutant::SkipRowBetweenPages => swarm(&["set"], 12, 1),
         Mutant::PurgeTooEarly => swarm(&[], 12, 34),
@@ -105,11 +105,11 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         Mutant::StoreOutdated | Mutant::KeepAfterGap | Mutant::AcknowledgeUnconfirmed | Mutant::FillFromFollower => {
             swarm(&["cached"], 15, 1)
         }
-        Mutant::StoreThroughIntent => accelerated(&["transact-append"], 15, 31),
+        Mutant::StoreThroughIntent => accelerated(&["transact-append"], 15, 37),
         Mutant::KeepPages => accelerated(&["set"], 15, 1),
         // A request must be repeated after its answer was lost, which one seed in fifty or so brings about.
         Mutant::ForgetRequestTokens => swarm(&["bank", "transact-append"], 15, 151),
-        Mutant::ReadThroughIntent => swarm(&["bank", "transact-append"], 15, 10),
+        Mutant::ReadThroughIntent | Mutant::ReadOldWithoutDecision => swarm(&["bank", "transact-append"], 15, 10),
         Mutant::WriteThroughIntent
         | Mutant::TransactGetThroughIntent
         | Mutant::DecideTwice
@@ -119,7 +119,6 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         | Mutant::FinishBeforeDecision
         | Mutant::ForgetBeforeFinished
         | Mutant::DropOldIntents
-        | Mutant::ReadOldWithoutDecision
         | Mutant::ReadOnce => TRANSACTED,
         other => match first_mixed_seed(other) {
             Some(first) => Hunt::Mixed { first },
@@ -131,22 +130,18 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
 /// The mixed seed that showed a mistake of regions, backups or the cache when this was written.
 fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
     Some(match mutant {
-        Mutant::ActivateByOnePartition => 1,
-        Mutant::LeaveByOnePartition => 1,
-        Mutant::RestoreByOnePartition => 1,
-        Mutant::SealByOnePartition => 1,
-        Mutant::ResumeAtNextFile => 1,
-        Mutant::ResumeExportAtPartition => 1,
-        Mutant::ResumeImportLate => 1,
-        Mutant::ResumeCopyAtNextToken => 1,
-        Mutant::DropBusyItems => 1,
-        Mutant::MisnumberBusyItems => 1,
-        Mutant::DropRefusedFill => 1,
-        Mutant::ShareOutdatedLoad => 1,
-        Mutant::KeepAcrossLevels => 1,
-        Mutant::InvalidateDuringLoad => 1,
-        Mutant::ExpireWithoutLease => 1,
-        Mutant::IgnoreClockSkew => 1,
+        Mutant::ActivateByOnePartition | Mutant::SealByOnePartition | Mutant::DropBusyItems => 5,
+        Mutant::ResumeAtNextFile
+        | Mutant::ResumeCopyAtNextToken
+        | Mutant::DropRefusedFill
+        | Mutant::KeepAcrossLevels => 15,
+        Mutant::LeaveByOnePartition | Mutant::ResumeImportLate => 18,
+        Mutant::ExpireWithoutLease => 25,
+        Mutant::RestoreByOnePartition | Mutant::ResumeExportAtPartition => 32,
+        Mutant::InvalidateDuringLoad => 42,
+        Mutant::IgnoreClockSkew => 64,
+        Mutant::MisnumberBusyItems => 92,
+        Mutant::ShareOutdatedLoad => 95,
         _ => return None,
     })
 }

@@ -88,7 +88,9 @@ impl Model {
 
     /// A strong read in the home region has returned `value`.
     pub fn observe(&mut self, key: &Key, value: u64, now: Duration) {
-        if let Some(write) = self.writes.get_mut(key).into_iter().flatten().find(|write| write.value == Some(value)) {
+        let write = self.writes.get_mut(key).into_iter().flatten().find(|write| write.value == Some(value));
+        // Reads see a transaction from its decision on, but a torn restore has an item only once it is applied.
+        if let Some(write) = write.filter(|write| self.is_atomic || write.region != HOME) {
             write.read.get_or_insert(now);
         }
     }
