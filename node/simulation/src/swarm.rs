@@ -86,6 +86,14 @@ impl Mix {
                 self.faults = with_kind(kind, dice, self.faults);
             }
         }
+        // This workload repeats requests with their tokens, which a clock jump of ten minutes ends.
+        if self.has("bank") {
+            for planned in &mut self.faults {
+                if let Fault::AllClocks(by_ms) = &mut planned.fault {
+                    *by_ms = (*by_ms).clamp(-120_000, 120_000);
+                }
+            }
+        }
         if is_crossing {
             // That workload has regions of its own.
             self.has_neighbour = false;
