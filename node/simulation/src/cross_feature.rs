@@ -3,7 +3,7 @@
 //!
 //! While the run's faults happen, clients write and read, settings change, a replica joins or leaves, links between
 //! regions fail, and the table is restored and exported. Every read, restore, export and replica is compared with
-//! [`model`].
+//! a model of the writes (`cross_feature/model.rs`).
 //!
 //! It is not among `stator_workloads`, because it needs several clusters and looks at the catalogs of single nodes.
 
