@@ -189,8 +189,8 @@ fn impaired(node: u64, impairment: &str) -> String {
         ),
         "disk_full" => format!(
             "the disk of node {node} is nearly full: writes are throttled, deletes go on. Enlarge the disk, or \
-             delete items or tables that have no stream, because stream records stay for 24 hours even after DeleteTable. Never \
-             delete files of the data directory"
+             delete items or tables that have no stream, because stream records stay for 24 hours even after \
+             DeleteTable. Never delete files of the data directory"
         ),
         "clock_wrong" => format!(
             "the clock of node {node} is wrong: the node leaves leading to the others. Set its clock, and have NTP keep it \
