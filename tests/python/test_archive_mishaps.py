@@ -147,6 +147,17 @@ def test_starting_an_older_copy_leaves_the_later_history_restorable(start, tmp_p
     assert FORKED not in warnings(node)
 
 
+def test_a_cluster_whose_chain_was_deleted_while_it_was_down_restarts_recovery(start, tmp_path):
+    node, client = start()
+    protected(node, client, tmp_path)
+    node.stop()
+    for folder in ("data", "manifests"):
+        shutil.rmtree(tmp_path / "archive" / folder / "orders")
+    node.start().wait_ready()
+    wait_until(lambda: "not in the archive any more" in warnings(node), what="the warning")
+    check_restores(node, client, numbered(5))
+
+
 def test_a_rollback_of_the_archive_restarts_recovery_and_reports_the_lost_backup(start, tmp_path):
     archive = tmp_path / "archive"
     node, client = start()

@@ -3,7 +3,7 @@
 use super::Shared;
 use crate::{job::Job, lifecycle::tell_all};
 use stator_archive::{File, Folder, Manifest, Part};
-use stator_backups::{ArchiveError, has_diverged};
+use stator_backups::{ArchiveError, is_shared};
 use stator_catalog::{
     Catalog, TableDescription,
     archive::{BackupState, Chain, ChainChange, ChainId, ChainState, chains_read_by_time, needed_chains},
@@ -107,8 +107,11 @@ impl Chains {
                 ChainChange::Released
             }
             Step::Drop => ChainChange::Drop { now_ms },
-            Step::Delete if has_diverged(chain) => {
-                tracing::info!(folder = folder.data(), "the files of a diverged chain stay in the archive");
+            Step::Delete if is_shared(catalog, chain) => {
+                tracing::info!(
+                    folder = folder.data(),
+                    "the files of an expired chain stay, as another history may need them"
+                );
                 ChainChange::Forget
             }
             Step::Delete => {

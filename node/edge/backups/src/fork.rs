@@ -11,7 +11,10 @@
 use crate::{Archive, ArchiveError, ChainKey, histories::mark_diverged};
 use futures::future::{try_join, try_join_all};
 use stator_archive::{Folder, ItemChange, Segment};
-use stator_catalog::archive::{Chain, ChainChange, ChainId};
+use stator_catalog::{
+    Catalog,
+    archive::{Chain, ChainChange, ChainId},
+};
 use stator_changelog::SequenceNumber;
 use stator_cluster::Consistency;
 use stator_item::{PartitionId, TableId, Token};
@@ -36,6 +39,17 @@ const FORKED: &str = "the archive has changes that this cluster has not made (a 
 /// The failure of a chain that has diverged. Catalogs store this text and [`has_diverged`] compares it: never edit it.
 const DIVERGED: &str = "the archive has changes that this cluster has not made (it went back to older data, or a copy \
                         of it has used the archive). They stay in the archive for `stator archive restore`";
+/// The failure that the catalog gives to every open chain in `stator recover`. Catalogs store this text too.
+const RECOVERED: &str = "the cluster was recovered from a lost majority";
+/// The failure of a chain that another history has deleted, or that was lost while the cluster was down.
+const MISSING: &str = "its files are not in the archive any more. Backups may be lost too: run `stator archive verify`";
+
+/// Whether another history of the cluster may need the chain's files, so that they must stay when the chain expires.
+/// That history may have backups in a chain that was never compared, and a longer recovery period.
+pub fn is_shared(catalog: &Catalog, chain: &Chain) -> bool {
+    matches!(chain.failure.as_deref(), Some(DIVERGED | FORKED | RECOVERED))
+        || catalog.archive.chains_of(chain.table).any(|later| later.id > chain.id && has_diverged(later))
+}
 
 /// Whether the chain continues with a history that is not this cluster's. The cluster must not write or delete any of
 /// its files, because it does not know which backups and recovery periods depend on them.
@@ -51,6 +65,8 @@ pub(crate) type ComparedChains = BTreeMap<ChainId, Arc<futures::lock::Mutex<Opti
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum History {
     Same,
+    /// The segments that the cluster has stored are gone.
+    Missing,
     /// The segments have one history, which is not the cluster's.
     Diverged,
     /// The segments contradict each other.
@@ -84,6 +100,12 @@ impl Archive {
             History::Same => {
                 *compared_in = Some(epoch);
                 return Ok(());
+            }
+            History::Missing => {
+                // An archive that is not mounted lacks files too.
+                self.check().await?;
+                tracing::warn!(table = chain.table_name, chain = %chain.id, "a chain is broken, as {MISSING}");
+                self.change_chain((chain.table, chain.id), ChainChange::Break { reason: MISSING.to_owned() }).await?;
             }
             History::Diverged => {
                 self.check_writable().await?;
@@ -156,8 +178,10 @@ async fn compare_chain(archive: &Archive, chain: &Chain) -> Result<History, Arch
 /// without meeting the other history.
 async fn mark_fork(archive: &Archive, chain: &Chain) -> Result<(), ArchiveError> {
     let statuses = archive.ask_all(chain.table, &ShowArchive).await?;
-    let settled = statuses.iter().filter_map(|status| status.chains.get(&chain.id)).map(|cursor| cursor.log.settled_ms);
-    let mark = format!("{}{:014}", Folder::from(chain).forked(), settled.min().unwrap_or(0));
+    // `None` is the least. Without all cursors the mark would have no time, and another node has already written it.
+    let settled = statuses.iter().map(|status| status.chains.get(&chain.id).map(|cursor| cursor.log.settled_ms));
+    let settled_ms = settled.min().flatten().ok_or(ArchiveError::NotYet("the chain has just ended"))?;
+    let mark = format!("{}{settled_ms:014}", Folder::from(chain).forked());
     archive.store.objects.put(&mark, Default::default()).await?;
     break_chain(archive, chain, FORKED).await
 }
@@ -196,7 +220,13 @@ impl<'a> PartitionLog<'a> {
 
     /// Compares all segments that reach beyond the cursor, including those that begin before it.
     async fn compare(&self) -> Result<History, ArchiveError> {
-        let segments = self.segments_beyond_cursor(None).await?;
+        let stored = self.archive.store.segments(&self.folder, self.partition, None).await?;
+        if stored.is_empty() && self.cursor.segments > 0 {
+            return Ok(History::Missing);
+        }
+        let mut segments = self.beyond_cursor(stored);
+        // An idle partition can have thousands of empty segments at one position. The latest implies the others.
+        segments.dedup_by(|next, kept| next.after == kept.after && next.up_to == next.after);
         for segment in &segments {
             let Some(changes) = self.read_segment(segment).await? else { continue };
             match self.agrees(segment, &changes).await {
@@ -226,7 +256,8 @@ impl<'a> PartitionLog<'a> {
         // The histories may diverge only after a segment that both have.
         let mut positions = BTreeSet::from([self.cursor.up_to]);
         while let Some(after) = positions.pop_first() {
-            for other in self.segments_beyond_cursor(Some(after)).await? {
+            let stored = self.archive.store.segments(&self.folder, self.partition, Some(after)).await?;
+            for other in self.beyond_cursor(stored) {
                 if other != *uploaded
                     && let Some(changes) = self.read_segment(&other).await?
                 {
@@ -240,16 +271,11 @@ impl<'a> PartitionLog<'a> {
         Ok(false)
     }
 
-    /// In the order of the log. With `after`, only the segments that begin there.
-    async fn segments_beyond_cursor(&self, after: Option<SequenceNumber>) -> Result<Vec<Segment>, ArchiveError> {
-        let mut segments = self.archive.store.segments(&self.folder, self.partition, after).await?;
+    /// The segments that reach beyond the cursor, in the order of the log.
+    fn beyond_cursor(&self, mut segments: Vec<Segment>) -> Vec<Segment> {
         segments.retain(|segment| segment.up_to > self.cursor.up_to || segment.settled_ms > self.cursor.settled_ms);
         segments.sort_by_key(|segment| (segment.after, segment.up_to, Reverse(segment.settled_ms)));
-        if after.is_none() {
-            // An idle partition can have thousands of empty segments at one position. The latest implies the others.
-            segments.dedup_by(|next, kept| next.after == kept.after && next.up_to == next.after);
-        }
-        Ok(segments)
+        segments
     }
 
     /// `None` if the file is damaged: it proves nothing, and a restore that needs it reports the damage.

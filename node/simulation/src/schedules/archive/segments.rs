@@ -289,9 +289,11 @@ pub(in crate::schedules) fn forks(seed: u64) -> Played {
         story.until("the end of all chains", |story| story.chains().is_empty()).await?;
         for (files, before) in diverged {
             same("the files of a diverged chain", &files.keys(story), &before)?;
-            for key in before {
-                files.store.objects.delete(&key).await.map_err(|error| error.to_string())?;
-            }
+        }
+        ensure(!forked.keys(story).is_empty(), || "the files of a forked chain are deleted".to_owned())?;
+        // The operator deletes the files that stay.
+        for key in story.stores.archive.contents().into_keys().filter(|key| key.contains("/table/")) {
+            forked.store.objects.delete(&key).await.map_err(|error| error.to_string())?;
         }
         Ok(())
     })
