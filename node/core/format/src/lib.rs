@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// The newest form of all that is stored and sent. Rises by one with each release that brings a new version of any record; what needs such
 /// a version is asked for only once all nodes of the cluster can read it.
-pub const CLUSTER_FORMAT: u32 = 5;
+pub const CLUSTER_FORMAT: u32 = 6;
 
 /// Something that is stored, or sent from node to node.
 pub trait Record: Serialize + DeserializeOwned {
