@@ -238,6 +238,8 @@ schedules! {
     FULL_SEGMENT = "full-segment", archive::full_segment;
     /// A leader meets segments that it has not stored: those of an earlier leader, and those of a copy of the cluster.
     FORKS = "forks", archive::forks;
+    /// A cluster that was copied while a chain was beginning finds the manifest or the segments of the original.
+    CHAIN_BEGUN_TWICE = "chain-begun-twice", archive::chain_begun_twice;
     /// The recovery period passes three times over.
     RETENTION = "retention", archive::retention;
     /// A schedule of backups meets a store that is away and a node that dies.

@@ -107,7 +107,7 @@ impl Chains {
                 ChainChange::Released
             }
             Step::Drop => ChainChange::Drop { now_ms },
-            Step::Delete if is_shared(catalog, chain) => {
+            Step::Delete if is_shared(&catalog.archive, chain) => {
                 tracing::info!(
                     folder = folder.data(),
                     "the files of an expired chain stay, as another history may need them"

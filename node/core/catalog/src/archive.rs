@@ -14,7 +14,7 @@ mod schedule;
 mod tests;
 
 pub use backup::{BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, Moment};
-pub use chain::{Chain, ChainChange, ChainId, ChainState, WrappedKey};
+pub use chain::{Chain, ChainChange, ChainId, ChainState, RECOVERED, WrappedKey};
 pub use change::{ArchiveChange, ArchiveRefusal};
 pub(crate) use change::{go_on, recovered};
 pub use clocks::{

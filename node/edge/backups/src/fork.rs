@@ -11,10 +11,7 @@
 use crate::{Archive, ArchiveError, ChainKey, histories::mark_diverged};
 use futures::future::{try_join, try_join_all};
 use stator_archive::{Folder, ItemChange, Segment};
-use stator_catalog::{
-    Catalog,
-    archive::{Chain, ChainChange, ChainId},
-};
+use stator_catalog::archive::{Chain, ChainChange, ChainId, Inventory, RECOVERED};
 use stator_changelog::SequenceNumber;
 use stator_cluster::Consistency;
 use stator_item::{PartitionId, TableId, Token};
@@ -33,22 +30,20 @@ const READ_BYTES_MAX: u64 = 256 * 1024;
 /// Each partition that is being compared holds up to two segments in memory.
 const PARTITIONS_AT_ONCE: usize = 4;
 
-/// The failure of a chain into which two histories were written.
+/// The failure of a chain into which two histories were written. Catalogs store this text: never edit it.
 const FORKED: &str = "the archive has changes that this cluster has not made (a copy of it has written there at the \
                       same time)";
 /// The failure of a chain that has diverged. Catalogs store this text and [`has_diverged`] compares it: never edit it.
 const DIVERGED: &str = "the archive has changes that this cluster has not made (it went back to older data, or a copy \
                         of it has used the archive). They stay in the archive for `stator archive restore`";
-/// The failure that the catalog gives to every open chain in `stator recover`. Catalogs store this text too.
-const RECOVERED: &str = "the cluster was recovered from a lost majority";
 /// The failure of a chain that another history has deleted, or that was lost while the cluster was down.
 const MISSING: &str = "its files are not in the archive any more. Backups may be lost too: run `stator archive verify`";
 
 /// Whether another history of the cluster may need the chain's files, so that they must stay when the chain expires.
 /// That history may have backups in a chain that was never compared, and a longer recovery period.
-pub fn is_shared(catalog: &Catalog, chain: &Chain) -> bool {
+pub fn is_shared(inventory: &Inventory, chain: &Chain) -> bool {
     matches!(chain.failure.as_deref(), Some(DIVERGED | FORKED | RECOVERED))
-        || catalog.archive.chains_of(chain.table).any(|later| later.id > chain.id && has_diverged(later))
+        || inventory.chains_of(chain.table).any(|later| later.id > chain.id && has_diverged(later))
 }
 
 /// Whether the chain continues with a history that is not this cluster's. The cluster must not write or delete any of
@@ -166,12 +161,26 @@ async fn compare_chain(archive: &Archive, chain: &Chain) -> Result<History, Arch
     }
     // An existing mark stays where it is: this cluster's cursors may be far older than the fork.
     let mark = archive.store.forked_ms(&Folder::from(chain)).await?;
-    let mut history = if mark.is_some() { History::Diverged } else { History::Same };
+    let is_other = mark.is_some() || has_other_manifest(archive, chain).await?;
+    let mut history = if is_other { History::Diverged } else { History::Same };
     for batch in logs.chunks(PARTITIONS_AT_ONCE) {
         let comparisons: Vec<_> = batch.iter().map(PartitionLog::compare).collect();
         history = try_join_all(comparisons).await?.into_iter().fold(history, History::max);
     }
     Ok(history)
+}
+
+/// Whether another history has begun the same chain with its own start time and key. That happens if the data was
+/// copied while the chain was `Beginning`. Replacing the manifest would make that history's files unreadable.
+async fn has_other_manifest(archive: &Archive, chain: &Chain) -> Result<bool, ArchiveError> {
+    if chain.is_copied() {
+        return Ok(false);
+    }
+    match archive.store.manifest(&Folder::from(chain).manifest(None)).await {
+        Ok(manifest) => Ok((manifest.from_ms, &manifest.key) != (chain.from_ms, &chain.key)),
+        Err(error) if error.is_damage() => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// Breaks a chain, and marks for all readers where it ends: at the last moment that every partition has stored
@@ -228,7 +237,11 @@ impl<'a> PartitionLog<'a> {
         // An idle partition can have thousands of empty segments at one position. The latest implies the others.
         segments.dedup_by(|next, kept| next.after == kept.after && next.up_to == next.after);
         for segment in &segments {
-            let Some(changes) = self.read_segment(segment).await? else { continue };
+            let changes = match self.read_segment(segment).await? {
+                Some(changes) => changes,
+                None if self.has_other_key(segment).await? => return Ok(History::Diverged),
+                None => continue,
+            };
             match self.agrees(segment, &changes).await {
                 Ok(true) => continue,
                 Ok(false) => {}
@@ -286,6 +299,15 @@ impl<'a> PartitionLog<'a> {
         }
     }
 
+    /// Whether a segment that could not be read is intact, and so was encrypted by another history.
+    async fn has_other_key(&self, unreadable: &Segment) -> Result<bool, ArchiveError> {
+        let name = self.folder.segment(self.partition, unreadable.span()) + &unreadable.file.sha256;
+        match self.archive.store.verify_file(&name, &unreadable.file, None).await {
+            Err(error) if error.is_damage() => Ok(false),
+            verified => verified.map(|()| true),
+        }
+    }
+
     /// The read is strongly consistent, so the log has every change that a leader of this cluster can have stored.
     async fn read_log(&self, after: SequenceNumber, bytes_max: u64) -> Result<Changes, ArchiveError> {
         let read = ReadChanges { after, bytes_max };
@@ -337,4 +359,41 @@ impl<'a> PartitionLog<'a> {
 
 fn total_bytes(changes: &[ItemChange]) -> usize {
     changes.iter().map(ItemChange::bytes).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use stator_catalog::archive::ChainState;
+
+    /// Each chain is a table and a failure. Returns whether each is shared.
+    fn shared(chains: &[(u64, Option<&str>)]) -> Vec<bool> {
+        let chain = |(id, &(table, failure)): (u64, &(u64, Option<&str>))| Chain {
+            id: ChainId(id),
+            table: TableId(table),
+            table_name: "orders".to_owned(),
+            state: ChainState::Dropped { since_ms: 0 },
+            is_continuous: false,
+            from_ms: 0,
+            key: None,
+            described: Some(1),
+            is_outgrown: false,
+            failure: failure.map(str::to_owned),
+            is_released: true,
+        };
+        let chains: Vec<Chain> = (1..).zip(chains).map(chain).collect();
+        let mut inventory = Inventory::default();
+        inventory.chains.extend(chains.iter().map(|chain| ((chain.table, chain.id), Arc::new(chain.clone()))));
+        chains.iter().map(|chain| is_shared(&inventory, chain)).collect()
+    }
+
+    #[test]
+    fn a_chain_broken_by_recovery_or_a_fork_is_shared_and_a_missing_one_is_not() {
+        assert_eq!(shared(&[(1, Some(RECOVERED)), (2, Some(FORKED)), (3, Some(MISSING))]), [true, true, false]);
+    }
+
+    #[test]
+    fn a_diverged_chain_makes_only_the_earlier_chains_of_its_table_shared() {
+        assert_eq!(shared(&[(1, None), (2, None), (1, Some(DIVERGED)), (1, None)]), [true, false, true, false]);
+    }
 }

@@ -250,7 +250,6 @@ pub(crate) fn recovered(catalog: &mut Catalog, at: &Stamp) {
     let written: Vec<_> =
         catalog.archive.chains.iter().filter(|(_, chain)| chain.is_written()).map(|(key, _)| *key).collect();
     for key in written {
-        let reason = "the cluster was recovered from a lost majority".to_owned();
-        change_chain(catalog, key, ChainChange::Break { reason }, at);
+        change_chain(catalog, key, ChainChange::Break { reason: super::RECOVERED.to_owned() }, at);
     }
 }

@@ -12,7 +12,7 @@ use crate::{
 };
 use serde_json::json;
 use stator_api::Operation as Api;
-use stator_archive::{Folder, ItemChange, Keyring, Segment, encode_changes};
+use stator_archive::{Folder, ItemChange, Keyring, Manifest, Segment, encode_changes};
 use stator_backups::{ChainKey, Settings, Store, has_diverged};
 use stator_catalog::archive::Chain;
 use stator_cluster::Consistency;
@@ -50,6 +50,14 @@ impl Files {
         let prefixes = [self.folder.data(), self.folder.manifests()];
         let keys = story.stores.archive.contents().into_keys();
         keys.filter(|key| prefixes.iter().any(|prefix| key.starts_with(prefix))).collect()
+    }
+
+    /// Deletes the table's files that the cluster has left for another history, as an operator would.
+    async fn delete_remaining(&self, story: &Story<'_>) -> Told {
+        for key in story.stores.archive.contents().into_keys().filter(|key| key.contains("/table/")) {
+            self.store.objects.delete(&key).await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
     }
 
     /// The chain's cursor in each partition.
@@ -279,21 +287,56 @@ pub(in crate::schedules) fn forks(seed: u64) -> Played {
         ensure(mark.is_some(), || "a fork is not marked after a restart".to_owned())?;
         // A cluster that is only behind notices that at its start, also if nobody writes, and changes no file.
         let mut diverged = Vec::new();
-        for (others, writes) in [(&[Other::Beyond][..], 0), (&[Other::True(0, 1), Other::Changed(0, 4)], KEYS)] {
+        for (others, writes) in
+            [(&[Other::Beyond][..], 0), (&[Other::Mark], 0), (&[Other::True(0, 1), Other::Changed(0, 4)], KEYS)]
+        {
             let (files, before) = restart_with(story, others, writes).await?;
             let is_diverged = story.chains().iter().any(|chain| chain.id == files.chain.id && has_diverged(chain));
             ensure(is_diverged, || format!("{others:?} do not count as diverged: {:?}", story.chains()))?;
             diverged.push((files, before));
         }
-        story.call(BackupCall::Recovery { enabled: false }).await?;
-        story.until("the end of all chains", |story| story.chains().is_empty()).await?;
+        end_all_chains(story).await?;
         for (files, before) in diverged {
             same("the files of a diverged chain", &files.keys(story), &before)?;
         }
         ensure(!forked.keys(story).is_empty(), || "the files of a forked chain are deleted".to_owned())?;
-        // The operator deletes the files that stay.
-        for key in story.stores.archive.contents().into_keys().filter(|key| key.contains("/table/")) {
-            forked.store.objects.delete(&key).await.map_err(|error| error.to_string())?;
+        forked.delete_remaining(story).await
+    })
+}
+
+async fn end_all_chains(story: &Story<'_>) -> Told {
+    story.call(BackupCall::Recovery { enabled: false }).await?;
+    story.until("the end of all chains", |story| story.chains().is_empty()).await
+}
+
+pub(in crate::schedules) fn chain_begun_twice(seed: u64) -> Played {
+    tell(seed, Settings { dropped_kept_for: 10 * SECOND, ..small() }, async |story| {
+        // The first chain lends its manifest and its key to the other history.
+        story.recover().await?;
+        let other = Files::of(story);
+        let manifest = other.store.manifest(&other.folder.manifest(None)).await.map_err(|error| error.to_string())?;
+        end_all_chains(story).await?;
+        // Without a manifest, only the key tells the histories apart.
+        for has_manifest in [true, false].into_iter().filter(|has_manifest| *has_manifest || other.key.is_some()) {
+            story.stores.trouble(|call| (call.is_write && call.key.starts_with("data/")).then_some(Trouble::Away));
+            story.call(BackupCall::Recovery { enabled: true }).await?;
+            story.until("an open chain", |story| story.chains().iter().any(|chain| chain.from_ms > 0)).await?;
+            sleep(SECOND).await;
+            let files = Files { key: other.key.clone(), ..Files::of(story) };
+            if has_manifest {
+                let encoded = Manifest { chain: files.chain.id, ..manifest.clone() }.encode();
+                let stored = files.store.objects.put(&files.folder.manifest(None), encoded.into()).await;
+                stored.map_err(|error| error.to_string())?;
+            } else {
+                plant(story, &files, Other::Settled(0)).await?;
+            }
+            let before = files.keys(story);
+            story.start_all_again(0).await?;
+            story.stores.heal();
+            story.until("a diverged chain", |story| story.chains().iter().any(|chain| has_diverged(chain))).await?;
+            end_all_chains(story).await?;
+            same("the files of the other history", &files.keys(story), &before)?;
+            files.delete_remaining(story).await?;
         }
         Ok(())
     })
