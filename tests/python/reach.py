@@ -24,7 +24,10 @@ WORST = 15
 
 
 def llvm(name):
-    """The compiler's own, as the format of profiles changes with LLVM's version. `None`: it cannot be had."""
+    """The path of an LLVM tool, or `None`. Its version must be the compiler's, because the format of profiles changes."""
+    version = re.search(r"LLVM version: (\d+)", subprocess.check_output(["rustc", "-vV"], text=True))[1]
+    if installed := shutil.which(f"{name}-{version}"):
+        return installed
     folder = Path(subprocess.check_output(["rustc", "--print", "target-libdir"], text=True).strip()).parent / "bin"
     if not (folder / name).exists() and shutil.which("rustup"):
         subprocess.run(["rustup", "component", "add", "llvm-tools"], check=False)
