@@ -161,7 +161,7 @@ def test_an_item_that_expires_leaves_memory(beside, table):
     wait_until(lambda: [get(client, table, 1) for client in clients] == [None] * 3, what="its end on all nodes")
 
 
-@pytest.mark.parametrize("memory", ["0", "500"], ids=["no item", "one item"])
+@pytest.mark.parametrize("memory", ["0", "650"], ids=["no item", "one item"])
 def test_answers_are_right_however_little_fits(tmp_path, memory):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--accelerator-memory", memory))
     try:

@@ -3,13 +3,14 @@
 use crate::watch::Watch;
 use bytes::Bytes;
 use moka::sync::Cache as Library;
-use stator_item::PartitionId;
+use stator_item::{KeyPart, PartitionId};
 use stator_mutants::Mutant;
-use stator_partition::items::{Got, PageReply};
+use stator_partition::items::{Got, PageReply, Position};
 use std::sync::Arc;
 
-/// What one entry takes beside its key and what it holds.
-const ENTRY_BYTES: usize = 320;
+/// The memory of one entry without its key and value. It includes a watch, because the entry may be the only owner of
+/// one: always under the `dax` promise, and otherwise when the watch has ended.
+const ENTRY_BYTES: usize = 320 + size_of::<Watch>() + 2 * size_of::<usize>();
 /// Where the allocator's sizes are closer than this, a second piece saves nothing.
 const STEP_BYTES_MIN: usize = 64;
 /// Pages under one key. Beyond it the entry begins anew.
@@ -75,13 +76,33 @@ impl Held {
     fn bytes(&self) -> usize {
         match self {
             Held::Item(item) => item.head.len() + item.tail.len(),
-            Held::Pages(pages) => pages.0.iter().map(|(command, page)| command.len() + bytes_of(page)).sum(),
+            Held::Pages(pages) => {
+                pages.0.iter().map(|(command, page)| size_of::<Vec<u8>>() + command.capacity() + bytes_of(page)).sum()
+            }
         }
     }
 }
 
 fn bytes_of(page: &PageReply) -> usize {
-    size_of::<PageReply>() + page.items.iter().map(|item| item.len() + size_of::<Bytes>()).sum::<usize>()
+    let items: usize = page.items.iter().map(|item| item.len() + size_of::<Bytes>()).sum();
+    let stopped: usize = page.stopped.iter().flat_map(key_parts).map(|part| part.size() + size_of::<KeyPart>()).sum();
+    size_of::<PageReply>() + items + stopped + page.fetched_bytes.capacity() * size_of::<u64>()
+}
+
+fn key_parts(position: &Position) -> impl Iterator<Item = &KeyPart> {
+    let Position { key, index_range, index_key } = position;
+    std::iter::once(&key.hash).chain(&key.range).chain(index_range).chain(index_key)
+}
+
+/// A copy that shares no buffer with the message or block that the position was read from.
+fn detached(mut position: Position) -> Position {
+    let Position { key, index_range, index_key } = &mut position;
+    for part in std::iter::once(&mut key.hash).chain(&mut key.range).chain(index_range).chain(index_key) {
+        if let KeyPart::Binary(bytes) = part {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
+    }
+    position
 }
 
 /// Bounded by bytes: what is used least makes room.
@@ -104,7 +125,8 @@ impl Cache {
     }
 
     /// Adds a page to those under the key. Called by one at a time for each partition.
-    pub fn put_page(&self, key: &[u8], watch: &Arc<Watch>, command: Vec<u8>, page: PageReply) {
+    pub fn put_page(&self, key: &[u8], watch: &Arc<Watch>, mut command: Vec<u8>, page: PageReply) {
+        command.shrink_to_fit();
         let others = self.0.get(key).filter(|kept| Arc::ptr_eq(&kept.watch, watch));
         let none = Pages::default();
         let others = match others.as_deref() {
@@ -113,7 +135,7 @@ impl Cache {
         };
         // Where a page was read here, each part of it lies in a buffer that is much larger.
         let items = page.items.iter().map(|part| Bytes::copy_from_slice(part)).collect();
-        let pages = others.with(command, PageReply { items, ..page });
+        let pages = others.with(command, PageReply { items, stopped: page.stopped.map(detached), ..page });
         self.0.insert(key.into(), Arc::new(Kept { watch: watch.clone(), held: Held::Pages(pages) }));
     }
 
@@ -168,6 +190,14 @@ mod tests {
         cache.put_item(b"large", &watch, &item(200_000));
         cache.0.run_pending_tasks();
         assert!(cache.get(b"large").is_none() && cache.size().1 <= 100_000);
+    }
+
+    #[test]
+    fn a_page_without_items_is_charged_for_its_last_key_and_fetched_sizes() {
+        let key = stator_item::Key { hash: KeyPart::String("k".repeat(2_000)), range: None };
+        let stopped = Some(Position { key, index_range: None, index_key: Vec::new() });
+        let page = PageReply { stopped, fetched_bytes: vec![1; 1_000], ..PageReply::default() };
+        assert!(bytes_of(&page) >= 2_000 + 8_000);
     }
 
     #[test]

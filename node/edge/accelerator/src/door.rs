@@ -22,10 +22,13 @@ use stator_partition::{
 use stator_replica::Holds;
 use std::{sync::Arc, time::Duration};
 
+/// Watches get this fraction of the memory, items and pages the rest.
+const WATCHES_DIVISOR: u64 = 16;
+
 /// How the accelerator works on this node.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Most bytes of items and pages. Default 256 MiB.
+    /// Most bytes of items, pages and watches. Default 256 MiB.
     pub memory_bytes: u64,
 }
 
@@ -79,8 +82,10 @@ impl Accelerator {
         settings: Settings,
         registry: &mut Registry,
     ) -> Arc<Accelerator> {
-        let (cache, metrics) = (Arc::new(Cache::new(settings.memory_bytes)), Arc::new(Metrics::new(registry)));
-        let watches = Watches::start(node, network, cache.clone(), metrics.clone());
+        let watches_bytes = settings.memory_bytes / WATCHES_DIVISOR;
+        let cache = Arc::new(Cache::new(settings.memory_bytes - watches_bytes));
+        let metrics = Arc::new(Metrics::new(registry));
+        let watches = Watches::start(node, network, cache.clone(), metrics.clone(), watches_bytes);
         let accelerator = Arc::new(Accelerator {
             door: node.door(),
             node: node.clone(),

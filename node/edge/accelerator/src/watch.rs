@@ -6,13 +6,14 @@ use stator_mutants::Mutant;
 use stator_partition::EntryNumber;
 use stator_replica::{Holds, LENT_FOR};
 use std::{
-    collections::{BTreeMap, VecDeque},
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-/// Written items that are remembered, so that a read that was under way is not kept.
-const WRITTEN_MAX: usize = 1_024;
+/// The size of the hash table of recent writes. It has no keys, so its memory does not depend on the workload.
+const WRITE_SLOTS: usize = 256;
+/// The memory of a watch that has not ended: its hash table, itself, and its entry in the map of watches.
+pub(crate) const WATCH_BYTES: usize = WRITE_SLOTS * size_of::<EntryNumber>() + 512;
 
 /// One partition, for as long as one leader tells of it. What is read in that time belongs to it, and is of no use afterwards.
 pub(crate) struct Watch {
@@ -25,14 +26,15 @@ pub(crate) struct Watch {
     written: Mutex<Written>,
 }
 
-/// Items that were written lately, each with the last entry that did it.
+/// Recent writes, so that the result of a read that raced with one is not cached.
 #[derive(Default)]
 struct Written {
     /// `None`: the leader does not tell of the partition yet.
     from: Option<EntryNumber>,
     last: EntryNumber,
-    entries: BTreeMap<Vec<u8>, EntryNumber>,
-    order: VecDeque<(EntryNumber, Vec<u8>)>,
+    /// The last entry that wrote a row key or token of each [`slot`]. A collision only keeps a read from being cached.
+    /// Empty before the first write and after the end of the watch.
+    slots: Vec<EntryNumber>,
 }
 
 /// Which writes make something outdated.
@@ -46,33 +48,32 @@ pub(crate) enum Covers<'k> {
 }
 
 impl Written {
-    /// The last entry that has written any of it, as far as that is remembered.
+    /// An entry that is not before the last one that wrote any of `covers`. `None`: writes are not reported.
     fn last_of(&self, covers: Covers<'_>) -> Option<EntryNumber> {
         let last = match covers {
-            Covers::Item(row_key) => self.entries.get(row_key).copied(),
-            Covers::Token(prefix) => {
-                let of_token =
-                    self.entries.range(prefix.to_vec()..).take_while(|(row_key, _)| row_key.starts_with(prefix));
-                of_token.map(|(_, entry)| *entry).max()
-            }
-            Covers::Partition => Some(self.last),
+            Covers::Item(key) | Covers::Token(key) => self.slots.get(slot(key)).copied().unwrap_or_default(),
+            Covers::Partition => self.last,
         };
-        self.from.map(|from| last.map_or(from, |last| last.max(from)))
+        self.from.map(|from| last.max(from))
     }
 
-    fn note(&mut self, row_key: Vec<u8>, entry: EntryNumber) {
-        self.entries.insert(row_key.clone(), entry);
-        self.order.push_back((entry, row_key));
-        if self.order.len() > WRITTEN_MAX
-            && let Some((entry, row_key)) = self.order.pop_front()
-        {
-            // From now on nothing is kept that was read before it.
-            self.from = self.from.max(Some(entry));
-            if self.entries.get(&row_key) == Some(&entry) {
-                self.entries.remove(&row_key);
-            }
+    fn note(&mut self, row_key: &[u8], entry: EntryNumber) {
+        if self.from.is_none() {
+            return;
+        }
+        self.slots.resize(WRITE_SLOTS, EntryNumber::default());
+        for key in [row_key, token_prefix(row_key)] {
+            let last = &mut self.slots[slot(key)];
+            *last = entry.max(*last);
         }
     }
+}
+
+/// The index of a row key or token prefix in the hash table of writes, by FNV-1a.
+fn slot(key: &[u8]) -> usize {
+    let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+    let hash = key.iter().fold(0x811c_9dc5, step);
+    (hash ^ (hash >> 16)) as usize % WRITE_SLOTS
 }
 
 impl Watch {
@@ -105,7 +106,8 @@ impl Watch {
     /// Nothing that was kept under this watch is used any more.
     pub fn end(&self) {
         self.lent_until_us.store(0, Ordering::Release);
-        self.written.lock().from = None;
+        // Frees the hash table, because cached entries hold on to the watch until they are evicted.
+        *self.written.lock() = Written::default();
     }
 
     /// Whether items may be used now. Notes that they are.
@@ -134,7 +136,7 @@ impl Watch {
         written.last = written.last.max(entry);
         for row_key in row_keys {
             forget(&row_key);
-            written.note(row_key, entry);
+            written.note(&row_key, entry);
         }
     }
 
@@ -196,16 +198,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_of_writes_is_bounded() {
+    fn writes_with_long_keys_take_constant_memory_and_none_after_the_end() {
         let watch = watched(0);
-        for entry in 1..=2 * WRITTEN_MAX as u64 {
-            watch.note(vec![format!("item {entry}").into_bytes()], EntryNumber(entry), |_| ());
+        let key = |entry: u64| format!("{entry:2000}").into_bytes();
+        let bytes = || watch.written.lock().slots.capacity() * size_of::<EntryNumber>();
+        for entry in 1..=2_000 {
+            watch.note(vec![key(entry)], EntryNumber(entry), |_| ());
         }
-        let written = watch.written.lock();
-        assert!(written.entries.len() <= WRITTEN_MAX && written.order.len() <= WRITTEN_MAX);
-        drop(written);
-        assert!(!keeps(&watch, Covers::Item(b"another"), 10), "its write may be forgotten");
-        assert!(keeps(&watch, Covers::Item(b"another"), 2 * WRITTEN_MAX as u64));
+        assert!(bytes() < WATCH_BYTES);
+        assert!((1..=2_000).all(|entry| !keeps(&watch, Covers::Item(&key(entry)), entry - 1)), "no write is lost");
+        assert!(keeps(&watch, Covers::Item(b"another"), 2_000));
+        watch.end();
+        watch.note(vec![key(1)], EntryNumber(2_001), |_| ());
+        assert_eq!(bytes(), 0);
     }
 
     #[test]

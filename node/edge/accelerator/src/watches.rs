@@ -7,7 +7,7 @@ use crate::{
     cache::{Cache, partition_key},
     messages::{Answer, Begun, Question, Told},
     metrics::Metrics,
-    watch::{Watch, token_prefix},
+    watch::{WATCH_BYTES, Watch, token_prefix},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
@@ -34,6 +34,8 @@ const UNANSWERED_MAX: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(100);
 /// Partitions of which nothing was used for so long are not watched any more.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
+/// So many partitions can be watched even with a tiny cache.
+const WATCHES_MIN: usize = 16;
 
 struct Watched {
     watch: Arc<Watch>,
@@ -57,6 +59,8 @@ pub(crate) struct Watches {
     cache: Arc<Cache>,
     metrics: Arc<Metrics>,
     watched: Mutex<BTreeMap<PartitionId, Watched>>,
+    /// Reads of further partitions are not cached.
+    watched_max: usize,
     /// The nodes with which there is a conversation.
     asked: Mutex<BTreeSet<NodeId>>,
     /// Those with which one is to begin.
@@ -64,18 +68,28 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    /// Runs for as long as the node does.
+    /// Runs for as long as the node does. The watches take at most `bytes_max`.
     pub fn start(
         node: &Arc<Node>,
         network: &Arc<dyn Network>,
         cache: Arc<Cache>,
         metrics: Arc<Metrics>,
+        bytes_max: u64,
     ) -> Arc<Watches> {
         // Bound: each node stands there once.
         let (wanted, mut begin) = mpsc::unbounded_channel();
         let (watched, asked) = (Mutex::default(), Mutex::default());
-        let watches =
-            Arc::new(Watches { node: node.clone(), network: network.clone(), cache, metrics, watched, asked, wanted });
+        let watched_max = (bytes_max as usize / WATCH_BYTES).max(WATCHES_MIN);
+        let watches = Arc::new(Watches {
+            node: node.clone(),
+            network: network.clone(),
+            cache,
+            metrics,
+            watched,
+            watched_max,
+            asked,
+            wanted,
+        });
         let kept = watches.clone();
         node.run("cache news", async move {
             let mut conversations = FuturesUnordered::new();
@@ -108,6 +122,10 @@ impl Watches {
         }
         let leader = leader.unwrap_or_else(|| self.node.places().probable_leader(partition));
         let watch = Arc::new(Watch::new(Some(holds), now));
+        if !make_room(&mut watched, self.watched_max, now) {
+            // This watch never begins, so the read is not cached.
+            return watch;
+        }
         watched.insert(partition.id, Watched { watch: watch.clone(), leader, stage: Stage::Wanted });
         drop(watched);
         if self.asked.lock().insert(leader) {
@@ -136,6 +154,14 @@ impl Watches {
             self.cache.remove(&partition_key(partition));
         }
     }
+}
+
+/// Whether another watch fits among at most `count_max`. Removes watches that have ended if that is necessary.
+fn make_room(watched: &mut BTreeMap<PartitionId, Watched>, count_max: usize, now: Duration) -> bool {
+    if watched.len() >= count_max {
+        watched.retain(|_, watched| !matches!(watched.stage, Stage::Ended(until, _) if until <= now));
+    }
+    watched.len() < count_max
 }
 
 /// With one leader's node, until it leads nothing that is watched.
@@ -266,5 +292,21 @@ impl Conversation {
             watched.watch.end();
             watched.stage = Stage::Ended(now, None);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watch_beyond_the_limit_replaces_only_one_that_has_ended() {
+        let now = Duration::from_secs(1);
+        let watch = |stage| Watched { watch: Arc::new(Watch::new(None, now)), leader: NodeId(1), stage };
+        let mut watched =
+            BTreeMap::from([(PartitionId(1), watch(Stage::Told)), (PartitionId(2), watch(Stage::Wanted))]);
+        assert!(make_room(&mut watched, 3, now) && !make_room(&mut watched, 2, now));
+        watched.insert(PartitionId(2), watch(Stage::Ended(now, None)));
+        assert!(make_room(&mut watched, 2, now) && watched.contains_key(&PartitionId(1)));
     }
 }
