@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use stator_environment::Environment;
 use stator_item::PartitionId;
 use stator_mutants::Mutant;
-use stator_partition::{Effects, EntryNumber};
+use stator_partition::{Effects, EntryNumber, effects::StateChange};
 use std::{
     collections::VecDeque,
     sync::{
@@ -126,7 +126,8 @@ impl Watcher {
 struct Watched {
     watcher: Arc<Watcher>,
     holds: Holds,
-    /// The number of the last news about this partition; `None`: there were more than it could be told.
+    /// The number of the last news about this partition; `None`: its lease is not renewed, because it has missed news or the
+    /// table is being deleted.
     last: Option<u64>,
     /// Until when it may answer reads, on the elapsed clock.
     lent_until: Duration,
@@ -211,6 +212,11 @@ impl Watchers {
         if state.watched.is_empty() {
             return;
         }
+        if matches!(effects.state, Some(StateChange::Close)) {
+            // The table's name can be reused after the reply, which therefore waits for the leases of the caches.
+            state.watched.iter_mut().for_each(|watched| watched.last = None);
+            return;
+        }
         let row_keys: Vec<Vec<u8>> = effects.written_items().map(|row_key| row_key.to_vec()).collect();
         if row_keys.is_empty() {
             return;
@@ -239,16 +245,18 @@ impl Watchers {
         if !self.is_watched.load(Ordering::Acquire) {
             return;
         }
-        let told: Vec<(Arc<Watcher>, Option<u64>)> = {
+        let told: Vec<(Arc<Watcher>, Option<u64>, Duration)> = {
             let state = self.state.lock();
             let held = state.watched.iter().filter(|watched| watched.holds >= holds);
-            held.map(|watched| (watched.watcher.clone(), watched.last)).collect()
+            held.map(|watched| (watched.watcher.clone(), watched.last, watched.lent_until)).collect()
         };
-        for (watcher, last) in told {
+        for (watcher, last, lent_until) in told {
+            // Without news to confirm, wait only for the present lease: a later one belongs to a new, empty watch.
+            let until_max = if last.is_some() { Duration::MAX } else { lent_until };
             // Nobody confirms what could not be told.
             let last = last.unwrap_or(u64::MAX);
             while !watcher.has_confirmed(last) {
-                let left = self.lent_to(&watcher).saturating_sub(environment.clock.elapsed());
+                let left = self.lent_to(&watcher).min(until_max).saturating_sub(environment.clock.elapsed());
                 if left.is_zero() {
                     break;
                 }

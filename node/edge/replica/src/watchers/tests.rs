@@ -195,3 +195,17 @@ async fn caches_from_before_a_restart_are_waited_for_once() {
     world.watchers.begin(TERM, EntryNumber(3));
     assert_eq!((world.delay().await, world.delay().await), (30 * MS, Duration::ZERO));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reply_after_a_close_does_not_wait_for_the_lease_of_a_new_watch() {
+    let world = World::watched(Holds::Writes);
+    assert!(world.lend(30 * MS));
+    world.watchers.tell(PARTITION, EntryNumber(4), &Effects { state: Some(StateChange::Close), ..Effects::default() });
+    assert!(!world.lend(LONG));
+    let cache = async {
+        sleep(10 * MS).await;
+        assert_eq!(world.watchers.add(&world.watcher, Holds::Writes), Some(EntryNumber(4)));
+        assert!(world.lend(LONG));
+    };
+    assert_eq!(tokio::join!(world.delay(), cache).0, 30 * MS);
+}

@@ -97,3 +97,12 @@ async fn a_strong_read_shows_no_write_that_the_cache_has_not_confirmed() {
     };
     assert_eq!(tokio::join!(timed(host.number("a")), later).0, (Some(1), 20 * MS));
 }
+
+#[tokio::test(start_paused = true)]
+async fn closing_a_partition_is_answered_when_the_leases_of_caches_have_ended() {
+    let host = Setup::default().sole().await;
+    let (watcher, _) = watching(&host, Holds::Writes).await;
+    let (outcome, time) = timed(host.send(stator_partition::Close)).await;
+    assert!(outcome.is_ok() && time.abs_diff(CLOCK_RATIO * LENT_FOR) < 5 * MS, "{outcome:?} after {time:?}");
+    assert_eq!(host.replica.lend(&watcher, LENT_FOR), Lent::Ended);
+}
