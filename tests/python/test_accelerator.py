@@ -142,6 +142,25 @@ def test_a_consistent_read_asks_the_partition_where_memory_may_be_old(beside, ta
     assert [get(client, table, 1, ConsistentRead=True) for client in clients] == [2] * 3
 
 
+def test_partiql_reads_bypass_the_cache_and_its_writes_invalidate_items(beside, table):
+    client = beside.client()
+    assert accelerate(beside, table, "--promise", "dax").returncode == 0
+    put(client, table, 1, 1)
+    warm(beside, table, [client])
+    where = "WHERE h = 'a' AND r = 1"
+    select = {"Statement": f'SELECT v FROM "{table}" {where}'}
+
+    def selected():
+        single = client.execute_statement(**select)["Items"][0]
+        batch = client.batch_execute_statement(Statements=[select])["Responses"][0]["Item"]
+        return [int(item["v"]["N"]) for item in (single, batch)]
+
+    wait_until(lambda: selected() == [1, 1], what="the item")
+    client.execute_statement(Statement=f'UPDATE "{table}" SET v = 2 {where}')
+    assert get(client, table, 1) == 2
+    wait_until(lambda: selected() == [2, 2], what="the updated item")
+
+
 def test_a_table_that_is_made_again_has_none_of_the_old_items(beside, table):
     client = beside.client()
     put(client, table, 1, 1)

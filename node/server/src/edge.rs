@@ -42,6 +42,7 @@ pub fn serve(
         environment: environment.clone(),
         door: memory.door(Audience::Http),
         dax_door: memory.door(Audience::Dax),
+        statement_door: memory.door(Audience::Statements),
         accelerators: node.accelerators.clone(),
         tables: node.clone(),
         ready,

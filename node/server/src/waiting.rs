@@ -72,6 +72,7 @@ impl Waiting {
             environment: node.environment().clone(),
             door: node.door(),
             dax_door: node.door(),
+            statement_door: node.door(),
             accelerators: node.accelerators.clone(),
             tables: node.clone(),
             ready,

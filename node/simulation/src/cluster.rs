@@ -440,6 +440,7 @@ pub(crate) fn gateway_of(node: &Arc<Node>, door: Arc<dyn Door>, archive: Option<
     Gateway::new(GatewayParts {
         environment: node.environment().clone(),
         dax_door: door.clone(),
+        statement_door: node.door(),
         accelerators: node.accelerators.clone(),
         door,
         tables,

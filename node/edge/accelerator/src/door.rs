@@ -45,6 +45,8 @@ pub enum Audience {
     Dax,
     /// Those that come over HTTP: for them only tables are whose settings say so.
     Http,
+    /// PartiQL statements: reads are never cached, but writes invalidate cached items as all others do.
+    Statements,
 }
 
 /// Has this node's leaders tell others of writes, whether or not it keeps items itself.
@@ -326,7 +328,12 @@ impl AcceleratedDoor {
     /// What was promised of the table's reads, and whether those of this door are answered from memory.
     fn promise(&self, table: TableId) -> (Promise, bool) {
         let acceleration = Accelerated(&self.accelerator.node.catalog()).table(table);
-        (acceleration.promise, self.audience == Audience::Dax || acceleration.is_for_http)
+        let is_cached = match self.audience {
+            Audience::Dax => true,
+            Audience::Http => acceleration.is_for_http,
+            Audience::Statements => false,
+        };
+        (acceleration.promise, is_cached)
     }
 
     /// Passes a command on by `submit`. Where no leader tells of writes, its items are forgotten when it is answered.

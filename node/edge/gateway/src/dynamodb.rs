@@ -82,7 +82,10 @@ impl Gateway {
         let mut handler = OperationHandler {
             operation,
             gateway: self,
-            door: &*self.door,
+            door: match operation {
+                Operation::ExecuteStatement | Operation::BatchExecuteStatement => &*self.statement_door,
+                _ => &*self.door,
+            },
             call,
             body,
             deadline: self.deadline_in(self.settings.request_time_max),

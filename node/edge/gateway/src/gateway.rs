@@ -47,6 +47,8 @@ pub struct GatewayParts {
     pub door: Arc<dyn Door>,
     /// Where clients of the accelerator send their operations on items.
     pub dax_door: Arc<dyn Door>,
+    /// For PartiQL statements, whose reads bypass the cache.
+    pub statement_door: Arc<dyn Door>,
     pub accelerators: Arc<Accelerators>,
     pub tables: Arc<dyn Tables>,
     /// Asked by `/readyz`.
@@ -75,6 +77,7 @@ pub struct Gateway {
     pub(crate) environment: Environment,
     pub(crate) door: Arc<dyn Door>,
     pub(crate) dax_door: Arc<dyn Door>,
+    pub(crate) statement_door: Arc<dyn Door>,
     pub(crate) accelerators: Arc<Accelerators>,
     pub(crate) attribute_lists: AttributeLists,
     pub(crate) coordinator: Coordinator,
@@ -133,6 +136,7 @@ impl Gateway {
             replies,
             coordinator: Coordinator::new(door.clone(), tables.clone(), environment.clone()),
             dax_door: parts.dax_door,
+            statement_door: parts.statement_door,
             accelerators: parts.accelerators,
             attribute_lists: AttributeLists::new(door.clone(), tables.clone(), &settings),
             environment,

@@ -252,6 +252,7 @@ impl Edge {
             environment: Environment::system(),
             door: world.clone(),
             dax_door: world.clone(),
+            statement_door: world.clone(),
             accelerators: Accelerators::new(NodeId(1)),
             tables: world.clone(),
             ready: Arc::new(move || if *is_ready.borrow() { Ok(()) } else { Err("the test says so".into()) }),
