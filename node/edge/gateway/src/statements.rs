@@ -41,6 +41,7 @@ impl OperationHandler<'_> {
                 input.render_written(table, outcome, &mut self.out)
             }
             Execution::Read(mut pages) => {
+                pages.set_cluster_format(self.gateway.tables.catalog().format());
                 let (consistency, memory) = (input.consistency(), &self.call.reply_memory);
                 fan_out::pages(self.door, table, pages.paging_mut(), consistency, memory, self.deadline).await?;
                 input.render_read(table, &pages, &mut self.out)

@@ -11,8 +11,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest as _, Sha256};
 use stator_catalog::TableDescription;
-use stator_item::Item;
 use stator_item::json::{Json, write_value_json};
+use stator_item::{Item, TableId};
 use stator_partiql::STATEMENT_BYTES_MAX;
 use stator_partition::{Refusal, Reply};
 
@@ -39,6 +39,8 @@ pub struct ExecuteStatement {
     reading: Reading,
     /// Of the statement with its parameters: what a token is bound to.
     digest: [u8; DIGEST_BYTES],
+    /// The table or global index that the request's `NextToken` was issued for, if the token names one.
+    token_table: Option<TableId>,
 }
 
 /// What a statement asks for.
@@ -52,6 +54,8 @@ pub enum Execution {
 #[derive(Clone, PartialEq, Debug)]
 pub struct StatementPages {
     selecting: Selecting,
+    /// The table or global index that the response's `NextToken` names.
+    token_table: Option<TableId>,
 }
 
 impl ExecuteStatement {
@@ -62,13 +66,14 @@ impl ExecuteStatement {
         let bound = Bound::read(members)?;
         let digest = digest(members);
         let resumed = members.text("NextToken").map(|token| resumed(token, &digest)).transpose()?;
+        let (token_table, resumed) = resumed.unzip();
         let reading = Reading {
             consistency: ReadConsistency::read(members),
             capacity: CapacityDetail::read(members),
             items_max: members.unsigned("Limit"),
             resumed,
         };
-        Ok(ExecuteStatement { bound, reading, digest })
+        Ok(ExecuteStatement { bound, reading, digest, token_table: token_table.flatten() })
     }
 
     /// What is done to which table, whose ARN has to be checked against the cluster's [`Owner`](crate::arn::Owner).
@@ -85,7 +90,12 @@ impl ExecuteStatement {
             return Ok(Execution::Write(Box::new(routed)));
         }
         let selecting = self.bound.select(table, self.reading.clone())?.ok_or_else(ApiError::internal)?;
-        Ok(Execution::Read(Box::new(StatementPages { selecting })))
+        let read_table = selecting.paging.table_id(table);
+        if self.token_table.is_some_and(|issued_for| issued_for != read_table) {
+            let text = "Requested resource not found: the table or index of this NextToken was deleted";
+            return Err(ApiError::ResourceNotFound(text.to_owned()));
+        }
+        Ok(Execution::Read(Box::new(StatementPages { selecting, token_table: Some(read_table) })))
     }
 
     /// The response's body of a write.
@@ -137,16 +147,20 @@ impl ExecuteStatement {
         if let Some(key) = paging.last_key(table) {
             let queries_done = queries_done + paging.stretches_done();
             object.member("LastEvaluatedKey").extend_from_slice(&key);
-            render::string(&self.token(queries_done, &key), object.member("NextToken"));
+            render::string(&self.token(pages.token_table, queries_done, &key), object.member("NextToken"));
         }
         object.end();
         Ok(())
     }
 
-    /// Where the next page goes on: version, digest, queries done, the last key as JSON.
-    fn token(&self, queries_done: usize, key: &[u8]) -> String {
+    /// Where the next page goes on: version, the table's id (from version 2 on), digest, queries done, the last key as JSON.
+    fn token(&self, table: Option<TableId>, queries_done: usize, key: &[u8]) -> String {
         let queries_done = u32::try_from(queries_done).unwrap_or(u32::MAX);
-        let bytes = [&[TOKEN_VERSION][..], &self.digest, &queries_done.to_be_bytes(), key].concat();
+        let head = match table {
+            Some(table) => [&[TOKEN_WITH_TABLE][..], &table.0.to_be_bytes()].concat(),
+            None => vec![TOKEN_WITHOUT_TABLE],
+        };
+        let bytes = [&head[..], &self.digest, &queries_done.to_be_bytes(), key].concat();
         STANDARD.encode(bytes)
     }
 }
@@ -155,9 +169,20 @@ impl StatementPages {
     pub fn paging_mut(&mut self) -> &mut Paging {
         &mut self.selecting.paging
     }
+
+    /// Makes the response's `NextToken` readable for all nodes of a cluster of this format.
+    pub fn set_cluster_format(&mut self, format: u32) {
+        if format < TOKEN_WITH_TABLE_FORMAT {
+            self.token_table = None;
+        }
+    }
 }
 
-const TOKEN_VERSION: u8 = 1;
+/// Versions of `NextToken`.
+const TOKEN_WITHOUT_TABLE: u8 = 1;
+const TOKEN_WITH_TABLE: u8 = 2;
+/// The cluster format from which all nodes read [`TOKEN_WITH_TABLE`].
+const TOKEN_WITH_TABLE_FORMAT: u32 = 6;
 const DIGEST_BYTES: usize = 16;
 
 /// Of the statement and its parameters.
@@ -178,14 +203,22 @@ fn digest(members: Members<'_>) -> [u8; DIGEST_BYTES] {
 }
 
 /// What a token of ours says, if it was given for this statement.
-fn resumed(token: &str, digest: &[u8; DIGEST_BYTES]) -> Result<(usize, Item), ApiError> {
+fn resumed(token: &str, digest: &[u8; DIGEST_BYTES]) -> Result<(Option<TableId>, (usize, Item)), ApiError> {
     let read = || {
         let bytes = STANDARD.decode(token).ok()?;
-        let rest = bytes.strip_prefix(&[TOKEN_VERSION])?.strip_prefix(digest)?;
+        let (table, rest) = match bytes.split_first()? {
+            (&TOKEN_WITHOUT_TABLE, rest) => (None, rest),
+            (&TOKEN_WITH_TABLE, rest) => {
+                let (table, rest) = rest.split_first_chunk::<8>()?;
+                (Some(TableId(u64::from_be_bytes(*table))), rest)
+            }
+            _ => return None,
+        };
+        let rest = rest.strip_prefix(digest)?;
         let (queries_done, key) = rest.split_first_chunk::<4>()?;
         let json = Json::parse(key)?;
         let key = super::attributes::item(json.as_object()?).ok()?;
-        Some((usize::try_from(u32::from_be_bytes(*queries_done)).ok()?, key))
+        Some((table, (usize::try_from(u32::from_be_bytes(*queries_done)).ok()?, key)))
     };
     read().ok_or_else(token_mismatch)
 }

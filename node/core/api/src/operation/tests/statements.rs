@@ -158,6 +158,28 @@ fn pages_are_shaped_and_go_on() {
 }
 
 #[test]
+fn a_next_token_is_refused_for_a_recreated_table_from_format_6_on() {
+    let parse = |more: &str| ExecuteStatement::parse(body("SELECT * FROM music", more).as_bytes()).expect("valid");
+    let mut recreated = table();
+    recreated.id.0 += 100;
+    for (format, is_refused) in [(5, false), (6, true)] {
+        let input = parse(r#","Limit":1"#);
+        let Ok(Execution::Read(mut pages)) = input.execution(&table()) else { panic!("it is a read") };
+        pages.set_cluster_format(format);
+        let key = Key { hash: KeyPart::String("x".into()), range: Some(KeyPart::Number(Number::from_u64(1))) };
+        let stopped = Some(Position { key, index_range: None, index_key: Vec::new() });
+        pages.paging_mut().absorb(TokenRange::ALL, PageReply { stopped, scanned_count: 1, ..PageReply::default() });
+        let mut out = Vec::new();
+        input.render_read(&table(), &pages, &mut out).expect("a body");
+        let out = String::from_utf8(out).expect("JSON is UTF-8");
+        let token = out.split(r#""NextToken":""#).nth(1).and_then(|rest| rest.split('"').next()).expect("a token");
+        let next = parse(&format!(r#","NextToken":"{token}""#));
+        assert!(next.execution(&table()).is_ok());
+        assert_eq!(matches!(next.execution(&recreated), Err(crate::ApiError::ResourceNotFound(_))), is_refused);
+    }
+}
+
+#[test]
 fn written_items_are_shown_and_existing_ones_told() {
     let render = |statement: &str, outcome: Result<Reply, Refusal>| {
         let input = ExecuteStatement::parse(body(statement, "").as_bytes()).expect("a valid request");
