@@ -427,7 +427,8 @@ def test_every_node_tells_the_conflicts_that_any_has_seen(tmp_path):
         assert [one["lost"]["item"] for one in told(second, "--values")] == items
         second.kill()
         command = [binary(), "regions", "conflicts", "both", "--data", str(first.data)]
-        assert "node 2 does not answer" in subprocess.run(command, capture_output=True, text=True, timeout=30).stderr
+        done = subprocess.run(command, capture_output=True, text=True, timeout=30)
+        assert done.returncode == 3 and "node 2 does not answer" in done.stderr
     finally:
         home.cluster.kill()
         away.cluster.kill()

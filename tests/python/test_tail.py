@@ -1,6 +1,7 @@
 """`stator tail`: the records of a stream as they come, on one node and three."""
 
 import json
+import os
 import signal
 import subprocess
 import threading
@@ -148,6 +149,29 @@ def test_a_tail_ends_with_its_stream(nodes, table):
     assert versions(following.records) == {"a": [1]}
     done = subprocess.run(command(nodes, table, "--from", "beginning"), capture_output=True, text=True)
     assert versions(json.loads(line) for line in done.stdout.splitlines()) == {"a": [1]}
+
+
+def test_a_tail_to_a_full_disk_fails_with_a_token_that_loses_no_record(nodes, table):
+    put(nodes.client(), table, "a", 1)
+    words = command(nodes, table, "--from", "beginning", "--limit", "1")
+    with open("/dev/full", "w") as full:
+        done = subprocess.run(words, stdout=full, stderr=subprocess.PIPE, text=True, timeout=WAIT_SECONDS_MAX)
+    assert done.returncode == 1 and "No space left" in done.stderr
+    token = done.stderr.split("--from ")[1].split()[0]
+    assert versions(told(nodes, table, "--from", token, "--limit", "1")[0]) == {"a": [1]}
+
+
+@pytest.mark.parametrize("words", ["status", "status --watch", "nodes list", "tables list", "join-secret"])
+def test_a_command_whose_output_is_lost_fails(nodes, words):
+    def run(output):
+        line = [binary(), *words.split(), "--data", str(nodes.nodes[0].data)]
+        done = subprocess.run(line, stdout=output, stderr=subprocess.PIPE, text=True, timeout=WAIT_SECONDS_MAX)
+        return done.returncode, "the output is incomplete" in done.stderr
+
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open("/dev/full", "w") as full, open(writer, "w") as closed:
+        assert (run(full), run(closed)) == ((1, True), (141, False))
 
 
 def test_what_cannot_be_followed_is_named(nodes, table, table_name):

@@ -18,7 +18,7 @@ use crate::Error;
 use parking_lot::Mutex;
 use std::{
     fs::File,
-    io::{BufWriter, IsTerminal, Write, stderr},
+    io::{BufWriter, IsTerminal, Write, stderr, stdout},
     path::Path,
     process::ExitCode,
     sync::Arc,
@@ -32,11 +32,12 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs the bench and prints the report on standard output, progress on standard error. Makes its own runtimes: call it from
 /// none.
 pub fn run(args: BenchArgs) -> ExitCode {
-    match measure_all(&args) {
-        Ok(report) => {
-            print!("{}", table(&report.summary));
-            ExitCode::SUCCESS
-        }
+    let print = |report: Report| {
+        let written = write!(stdout(), "{}", table(&report.summary)).and_then(|()| stdout().flush());
+        written.map_err(Error::machine("write the report"))
+    };
+    match measure_all(&args).and_then(print) {
+        Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("stator bench: {error}");
             ExitCode::FAILURE

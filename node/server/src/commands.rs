@@ -28,12 +28,23 @@ mod temporary;
 use crate::{
     error::ServerError,
     settings::{Cli, Command},
+    show,
 };
 use std::{future::Future, process::ExitCode};
 
-/// Does what the command line says, and returns when it is done.
+/// Does what the command line says, and returns when it is done. A command whose output was lost has failed.
 pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
-    match cli.command {
+    // A node outlives its terminal, and its output is only a greeting.
+    let is_node = matches!(cli.command, Command::Dev(_) | Command::Start(_) | Command::Accelerator(_));
+    let code = dispatch(cli.command)?;
+    if !is_node {
+        show::check_output()?;
+    }
+    Ok(code)
+}
+
+fn dispatch(command: Command) -> Result<ExitCode, ServerError> {
+    match command {
         Command::Demo(arguments) => return ask(demo::run(arguments)),
         Command::Dev(settings) => dev::run(*settings),
         Command::Start(settings) => start::run(*settings, false),

@@ -40,6 +40,9 @@ pub enum ServerError {
     Administration(String),
     #[error("{action}")]
     Io { action: String, source: io::Error },
+    /// The reader of a pipe has exited. As with other Unix tools, only the exit status reports it.
+    #[error("the standard output was closed")]
+    OutputClosed,
     /// A running node must not go on.
     #[error("the node stops: {0}")]
     Stopped(String),
@@ -60,11 +63,13 @@ impl ServerError {
         move |source| ServerError::Io { action, source }
     }
 
-    /// 2: how the program was called; 78 (`EX_CONFIG` of sysexits.h): a restart cannot help; 1: anything else.
+    /// 2: how the program was called; 78 (`EX_CONFIG` of sysexits.h): a restart cannot help;
+    /// 141: a closed pipe, as a shell reports `SIGPIPE`; 1: anything else.
     pub fn exit_code(&self) -> u8 {
         match self {
             ServerError::Usage(_) => 2,
             ServerError::StaleDirectory { .. } => 78,
+            ServerError::OutputClosed => 141,
             ServerError::CommandLine(error) => error.exit_code() as u8,
             _ => 1,
         }

@@ -29,7 +29,10 @@ mod sockets;
 mod waiting;
 
 use error::ServerError;
-use std::process::ExitCode;
+use std::{
+    io::{self, Write},
+    process::ExitCode,
+};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -49,11 +52,16 @@ fn main() -> ExitCode {
     match &error {
         // Help and version go to the standard output and are no error.
         ServerError::CommandLine(told) => {
-            // Nobody is left to be told of an output that was closed.
-            let _ = told.print();
+            if told.print().is_err() && !told.use_stderr() {
+                return ExitCode::FAILURE;
+            }
         }
+        ServerError::OutputClosed => {}
         error if logging::is_json() => tracing::error!("{}", error.explain()),
-        error => eprintln!("{}", error.explain()),
+        error => {
+            // If this fails too, the exit status still reports the error.
+            let _ = writeln!(io::stderr(), "{}", error.explain());
+        }
     }
     ExitCode::from(error.exit_code())
 }

@@ -1,10 +1,11 @@
 //! What the commands print on the standard output.
 
-use crate::{admin::SILENCE_MAX, logging::announce};
+use crate::{admin::SILENCE_MAX, error::ServerError, logging::announce};
 use stator_proto::admin::Node;
 use std::{
     io::{self, Write},
     path::{self, Path},
+    sync::OnceLock,
 };
 use time::{
     OffsetDateTime,
@@ -15,11 +16,32 @@ use time::{
 const MOMENT: &[BorrowedFormatItem<'static>] =
     format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
 
-/// One line. Nobody is left to be told of an output that was closed.
+/// The first error in writing to the standard output.
+static OUTPUT_ERROR: OnceLock<io::Error> = OnceLock::new();
+
+/// Prints one line. An error does not interrupt the command's work: [`check_output`] reports it later.
 pub fn line(text: &str) {
     let mut out = io::stdout().lock();
-    let _ = writeln!(out, "{text}");
-    let _ = out.flush();
+    record(writeln!(out, "{text}").and_then(|()| out.flush()));
+}
+
+/// Records the result of a write to the standard output, for [`check_output`].
+pub fn record(written: io::Result<()>) {
+    if let Err(error) = written {
+        OUTPUT_ERROR.get_or_init(|| error);
+    }
+}
+
+/// Fails if any output of this process was lost. Commands that print without end must call it to stop.
+pub fn check_output() -> Result<(), ServerError> {
+    match OUTPUT_ERROR.get() {
+        None => Ok(()),
+        Some(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(ServerError::OutputClosed),
+        Some(error) => Err(ServerError::Io {
+            action: "the output is incomplete; any change that the command has made stays in effect".to_owned(),
+            source: io::Error::new(error.kind(), error.to_string()),
+        }),
+    }
 }
 
 /// A path that is right in every folder.

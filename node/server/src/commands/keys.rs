@@ -19,6 +19,12 @@ pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError
             // A comment, so that a shell can be given all of it: `eval "$(stator keys create)"`.
             show::line("# To paste into a terminal for every AWS tool there. The secret is shown only now.");
             show::line(&show::access(&endpoint_url, &region, &id, &reply.secret_access_key));
+            show::check_output().map_err(|_| {
+                ServerError::Administration(format!(
+                    "the access key {id} was created, but its secret could not be written to the standard output: \
+                     delete it with `stator keys delete {id}`, and create another one"
+                ))
+            })?;
         }
         KeysCommand::List => {
             let keys = admin.list_keys(ListKeysRequest {}).await.map_err(told)?.into_inner().keys;

@@ -68,6 +68,7 @@ async fn show_new(client: &mut AdminClient<Channel>, wanted: &Wanted, shown: &mu
                 show::line(&format!("{} {}", show::moment(event.at_ms), event.message.trim_end()));
             }
         }
+        show::check_output()?;
         next_token = reply.next_token;
         if next_token.is_empty() {
             break;

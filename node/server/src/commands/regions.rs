@@ -47,7 +47,7 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
         }
         RegionsCommand::Conflicts { table, follow, values, json } => {
             let request = ListConflictsRequest { table, with_items: values, ..ListConflictsRequest::default() };
-            conflicts(target, request, follow, json).await?;
+            return conflicts(target, request, follow, json).await;
         }
         RegionsCommand::Verify(wanted) => return anti_entropy::verify(wanted, &target).await,
         RegionsCommand::Differences { table, json } => anti_entropy::differences(table, json, &target).await?,
@@ -79,6 +79,8 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
     Ok(ExitCode::SUCCESS)
 }
 
+/// The exit status of `conflicts` if those of a node are missing.
+const INCOMPLETE: u8 = 3;
 /// How often a node is asked for new conflicts.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -87,7 +89,7 @@ async fn conflicts(
     mut request: ListConflictsRequest,
     follow: bool,
     is_json: bool,
-) -> Result<(), ServerError> {
+) -> Result<ExitCode, ServerError> {
     let mut admin = connect(&target).await?;
     let mut silent = Vec::new();
     loop {
@@ -95,6 +97,7 @@ async fn conflicts(
         for conflict in &reply.conflicts {
             show::line(&conflict_line(conflict, is_json));
         }
+        show::check_output()?;
         for node in reply.silent_nodes.iter().filter(|node| !silent.contains(*node)) {
             eprintln!("WARNING: node {node} does not answer: the conflicts that it has seen are missing");
         }
@@ -103,7 +106,7 @@ async fn conflicts(
             continue;
         }
         if !follow {
-            return Ok(());
+            return Ok(if silent.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(INCOMPLETE) });
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

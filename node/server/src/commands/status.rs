@@ -46,7 +46,8 @@ pub async fn run(settings: StatusSettings) -> Result<ExitCode, ServerError> {
             print(&status, settings.partitions);
         }
         // Whoever read the output may have enough.
-        if !settings.watch || written.is_err() {
+        show::record(written);
+        if !settings.watch || show::check_output().is_err() {
             return Ok(ExitCode::from(verdict.health as u8));
         }
         before = head;

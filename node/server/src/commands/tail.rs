@@ -1,7 +1,7 @@
 //! `stator tail TABLE`: the records of a table's stream as they come, a line of JSON each.
 
 use super::connection::{reach, told};
-use crate::{error::ServerError, settings::AnyTarget, shutdown::Signals};
+use crate::{error::ServerError, settings::AnyTarget, show, shutdown::Signals};
 use stator_proto::admin::{
     StreamRecord, TailRequest,
     tail_request::{Place, Start},
@@ -53,9 +53,12 @@ pub async fn run(target: AnyTarget, wanted: Wanted) -> Result<(), ServerError> {
         };
         match reply {
             Ok(Ok(Some(reply))) => {
-                if print(&reply.records).is_err() {
-                    // Whoever read the output has enough.
-                    return Ok(());
+                show::record(print(&reply.records));
+                match show::check_output() {
+                    Ok(()) => {}
+                    // No token, because the reader may have left records unread in the pipe.
+                    Err(error @ ServerError::OutputClosed) => return Err(error),
+                    Err(error) => break Err(error),
                 }
                 shown += reply.records.len() as u64;
                 resume_token = reply.resume_token;
@@ -70,7 +73,9 @@ pub async fn run(target: AnyTarget, wanted: Wanted) -> Result<(), ServerError> {
             Err(_) => break Err(ServerError::Administration("the node does not answer any more".to_owned())),
         }
     };
-    eprintln!("go on with --from {resume_token}");
+    if !resume_token.is_empty() {
+        eprintln!("go on with --from {resume_token}");
+    }
     outcome
 }
 
