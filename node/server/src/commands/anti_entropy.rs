@@ -1,7 +1,7 @@
 //! `stator regions verify`, `differences` and `resolve`, and the lines of `stator status` about them.
 
 use super::{
-    connection::{Channel, socket_channel, told},
+    connection::{Channel, change_failed, socket_channel, told},
     meter::Meter,
 };
 use crate::{
@@ -48,7 +48,7 @@ pub async fn verify(wanted: Verify, target: &Target) -> Result<ExitCode, ServerE
     let mut node = connect(target).await?;
     let start =
         StartVerificationRequest { table: wanted.table.clone(), resolution: wanted.resolve.map_or(0, resolution) };
-    let number = node.start_verification(start).await.map_err(told)?.into_inner().pass;
+    let number = node.start_verification(start).await.map_err(change_failed)?.into_inner().pass;
     let pass = follow(&mut node, &wanted, number).await?;
     let (result, status) = match (pass.undecided, pass.repaired + pass.resolved) {
         (0, 0) => ("equal", 0),
@@ -148,7 +148,7 @@ pub async fn differences(table: String, is_json: bool, target: &Target) -> Resul
 pub async fn resolve(wanted: Resolve, target: &Target) -> Result<(), ServerError> {
     let Resolve { table, choice, ids, all, json } = wanted;
     let request = ResolveDifferencesRequest { table, resolution: resolution(choice), ids, all };
-    let reply = connect(target).await?.resolve_differences(request).await.map_err(told)?.into_inner();
+    let reply = connect(target).await?.resolve_differences(request).await.map_err(change_failed)?.into_inner();
     if json {
         let all = json!({ "resolved": reply.resolved, "changed": reply.changed_ids, "undecided": reply.undecided });
         show::line(&all.to_string());

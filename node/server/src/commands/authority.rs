@@ -1,6 +1,6 @@
 //! `stator authority`: the certificate authority of the cluster, and its renewal.
 
-use super::connection::{connect, told};
+use super::connection::{change_failed, connect, told};
 use crate::{
     error::ServerError,
     settings::{Target, authority::AuthorityCommand},
@@ -14,7 +14,7 @@ use stator_proto::admin::{
 pub async fn run(command: Option<AuthorityCommand>, target: Target, is_json: bool) -> Result<(), ServerError> {
     let mut admin = connect(&target).await?;
     if let Some(AuthorityCommand::Renew) = command {
-        admin.renew_authority(RenewAuthorityRequest {}).await.map_err(told)?;
+        admin.renew_authority(RenewAuthorityRequest {}).await.map_err(change_failed)?;
         show::line("the renewal has begun: `stator authority` shows how far it is");
         show::line("join and region secrets that nobody has used yet end with it: make new ones when it is over");
         return Ok(());

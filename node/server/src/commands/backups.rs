@@ -3,7 +3,7 @@
 mod files;
 mod restore;
 
-use super::connection::{Channel, socket_channel, told};
+use super::connection::{Channel, change_failed, socket_channel, told};
 use super::meter::Meter;
 use crate::{
     error::ServerError,
@@ -50,7 +50,7 @@ async fn backup(command: BackupCommand, mut node: Client) -> Result<(), ServerEr
     match command {
         BackupCommand::Create { table, name, no_wait } => {
             let request = CreateBackupRequest { name: name.unwrap_or_else(|| table.clone()), table };
-            let backup = node.create_backup(request).await.map_err(told)?.into_inner();
+            let backup = node.create_backup(request).await.map_err(change_failed)?.into_inner();
             show::line(&backup.id);
             if !no_wait {
                 follow(&mut node, backup.id).await?;
@@ -61,14 +61,15 @@ async fn backup(command: BackupCommand, mut node: Client) -> Result<(), ServerEr
             if json { show::line(&as_json(&listed).to_string()) } else { list(&listed) }
         }
         BackupCommand::Delete { backup } => {
-            let backup = node.delete_backup(BackupRequest { id: backup }).await.map_err(told)?.into_inner();
+            let backup = node.delete_backup(BackupRequest { id: backup }).await.map_err(change_failed)?.into_inner();
             show::line(&format!("backup {} of table {} is deleted", backup.id, backup.table));
         }
         BackupCommand::Schedule { table, every, keep, off } => {
             let ms = |given: Option<Duration>| given.map(|given| given.as_millis() as u64);
             let every_ms = if off { Some(0) } else { ms(every) };
             let request = ScheduleBackupsRequest { table: table.clone(), every_ms, keep_ms: ms(keep) };
-            let Schedule { every_ms, keep_ms, .. } = node.schedule_backups(request).await.map_err(told)?.into_inner();
+            let Schedule { every_ms, keep_ms, .. } =
+                node.schedule_backups(request).await.map_err(change_failed)?.into_inner();
             let (every, keep) = (show::duration(every_ms), show::duration(keep_ms));
             show::line(&match off {
                 true => format!("{table} has no schedule any more"),

@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 use stator_proto::admin::{DiscoverRequest, admin_client::AdminClient};
 use std::{io, path::Path, time::Duration};
 use tokio::net::UnixStream;
-use tonic::{Status, body::Body, service::interceptor::InterceptedService, transport::Endpoint};
+use tonic::{Code, Status, body::Body, service::interceptor::InterceptedService, transport::Endpoint};
 use tower::{ServiceExt, service_fn, util::BoxService};
 
 /// To a node, with its token or a signature in every call.
@@ -106,4 +106,28 @@ pub async fn endpoint(admin: &mut AdminClient<Channel>) -> Result<(String, Strin
 /// The node's own words.
 pub fn told(status: Status) -> ServerError {
     ServerError::Administration(status.message().to_owned())
+}
+
+/// Like [`told`], for a call that changes the cluster. Only a refusal shows that nothing was changed; a timeout or a
+/// lost connection does not.
+pub fn change_failed(status: Status) -> ServerError {
+    match status.code() {
+        Code::Unknown | Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Internal => {
+            let advice = "The change may have been made, or may still be made: check before you repeat the command";
+            ServerError::Administration(format!("{}\n{advice}", status.message()))
+        }
+        _ => told(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_times_out_is_reported_as_uncertain_and_a_refused_one_is_not() {
+        let is_uncertain = |status| change_failed(status).to_string().contains("may still be made");
+        assert!(is_uncertain(Status::unavailable("no majority")) && is_uncertain(Status::unknown("no answer")));
+        assert!(!is_uncertain(Status::not_found("no such key")));
+    }
 }

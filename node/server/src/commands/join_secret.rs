@@ -1,6 +1,6 @@
 //! `stator join-secret`: what nodes of other machines and users need to join.
 
-use super::connection::{connect, told};
+use super::connection::{change_failed, connect, told};
 use crate::{
     error::ServerError,
     settings::{
@@ -21,7 +21,7 @@ pub async fn run(
         None => {
             let lifetime_ms = u64::try_from(wanted.expires.as_millis()).unwrap_or(u64::MAX);
             let request = JoinSecretRequest { lifetime_ms, nodes_max: wanted.uses };
-            let reply = admin.join_secret(request).await.map_err(told)?.into_inner();
+            let reply = admin.join_secret(request).await.map_err(change_failed)?.into_inner();
             // Alone on the standard output: it can be sent straight into a file.
             show::line(&reply.secret);
         }
@@ -35,7 +35,7 @@ pub async fn run(
             show::table(&["ID", "AGE", "TIME LEFT", "USES"], rows.collect());
         }
         Some(JoinSecretCommand::Revoke { id }) => {
-            admin.revoke_join_secret(RevokeJoinSecretRequest { id }).await.map_err(told)?;
+            admin.revoke_join_secret(RevokeJoinSecretRequest { id }).await.map_err(change_failed)?;
             show::line("it is revoked; nodes that joined with it stay");
         }
     }

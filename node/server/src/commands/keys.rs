@@ -1,6 +1,6 @@
 //! `stator keys`: who may call the API.
 
-use super::connection::{connect, endpoint, told};
+use super::connection::{change_failed, connect, endpoint, told};
 use crate::{
     error::ServerError,
     settings::{Target, cluster::KeysCommand},
@@ -14,7 +14,7 @@ pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError
         KeysCommand::Create { description } => {
             // First, so that nothing stands between a new secret and the one time that it is shown.
             let (endpoint_url, region) = endpoint(&mut admin).await?;
-            let reply = admin.create_key(CreateKeyRequest { description }).await.map_err(told)?.into_inner();
+            let reply = admin.create_key(CreateKeyRequest { description }).await.map_err(change_failed)?.into_inner();
             let id = reply.key.map(|key| key.access_key_id).unwrap_or_default();
             // A comment, so that a shell can be given all of it: `eval "$(stator keys create)"`.
             show::line("# To paste into a terminal for every AWS tool there. The secret is shown only now.");
@@ -37,11 +37,14 @@ pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError
             show::table(&["ACCESS KEY ID", "STATUS", "CREATED", "ROOT", "DESCRIPTION"], rows.collect());
         }
         KeysCommand::Disable { access_key_id } => {
-            admin.disable_key(DisableKeyRequest { access_key_id: access_key_id.clone() }).await.map_err(told)?;
+            admin
+                .disable_key(DisableKeyRequest { access_key_id: access_key_id.clone() })
+                .await
+                .map_err(change_failed)?;
             show::line(&format!("{access_key_id} is disabled"));
         }
         KeysCommand::Delete { access_key_id } => {
-            admin.delete_key(DeleteKeyRequest { access_key_id: access_key_id.clone() }).await.map_err(told)?;
+            admin.delete_key(DeleteKeyRequest { access_key_id: access_key_id.clone() }).await.map_err(change_failed)?;
             show::line(&format!("{access_key_id} is deleted"));
         }
     }

@@ -1,6 +1,6 @@
 //! `stator nodes`: who belongs to the cluster.
 
-use super::connection::{Channel, reach, told};
+use super::connection::{Channel, change_failed, reach, told};
 use crate::{
     error::ServerError,
     settings::{AnyTarget, cluster::NodesCommand},
@@ -26,7 +26,7 @@ pub async fn run(command: NodesCommand, target: AnyTarget) -> Result<(), ServerE
 }
 
 async fn remove(admin: &mut AdminClient<Channel>, id: u64, no_wait: bool) -> Result<(), ServerError> {
-    let reply = admin.remove_node(RemoveNodeRequest { id }).await.map_err(told)?.into_inner();
+    let reply = admin.remove_node(RemoveNodeRequest { id }).await.map_err(change_failed)?.into_inner();
     let (mut last_said, mut since) = (String::new(), Instant::now());
     loop {
         let nodes = match admin.list_nodes(ListNodesRequest {}).await {

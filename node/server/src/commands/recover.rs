@@ -1,6 +1,6 @@
 //! `stator recover`: the way back for a cluster that has lost its majority for good.
 
-use super::connection::{socket_channel, told};
+use super::connection::{change_failed, socket_channel, told};
 use crate::{
     error::ServerError,
     settings::{cluster::RecoverSettings, data_directory},
@@ -17,7 +17,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(3_600);
 pub async fn run(RecoverSettings { target, lost }: RecoverSettings) -> Result<(), ServerError> {
     let is_done = !lost.is_empty();
     let mut node = RescueClient::new(socket_channel(&target, ANSWER_MAX).await?);
-    let RecoverReply { recovery, former } = node.recover(RecoverRequest { lost }).await.map_err(told)?.into_inner();
+    let reply = node.recover(RecoverRequest { lost }).await;
+    let reply = reply.map_err(|status| if is_done { change_failed(status) } else { told(status) })?;
+    let RecoverReply { recovery, former } = reply.into_inner();
     let Some(recovery) = recovery else {
         show::line("every group has a majority: there is nothing to recover");
         for recovery in &former {

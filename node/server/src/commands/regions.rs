@@ -2,7 +2,7 @@
 
 use super::{
     anti_entropy,
-    connection::{connect, told},
+    connection::{change_failed, connect, told},
 };
 use crate::{
     error::ServerError,
@@ -22,7 +22,7 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
             let lifetime_ms = u64::try_from(expires.as_millis()).unwrap_or(u64::MAX);
             let asked = connect(&target).await?.region_secret(RegionSecretRequest { lifetime_ms, with_keys }).await;
             // Alone on the standard output: it can be sent straight into a file.
-            show::line(&asked.map_err(told)?.into_inner().secret);
+            show::line(&asked.map_err(change_failed)?.into_inner().secret);
         }
         RegionsCommand::Add { address, secret_file, with_keys } => {
             let secret = secret::read(secret_file.as_deref(), "STATOR_REGION_SECRET")?.ok_or_else(|| {
@@ -31,7 +31,7 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
                 ServerError::Usage(how.to_owned())
             })?;
             let asked = connect(&target).await?.add_region(AddRegionRequest { address, secret, with_keys }).await;
-            let AddRegionReply { regions, different_keys } = asked.map_err(told)?.into_inner();
+            let AddRegionReply { regions, different_keys } = asked.map_err(change_failed)?.into_inner();
             show::line(&format!("linked with {}", regions.join(", ")));
             if with_keys {
                 show::line("each cluster knows the other's access keys now");
@@ -54,7 +54,7 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
         RegionsCommand::Resolve(wanted) => anti_entropy::resolve(wanted, &target).await?,
         RegionsCommand::Remove { name } => {
             let asked = connect(&target).await?.remove_region(RemoveRegionRequest { name: name.clone() }).await;
-            let reply = asked.map_err(told)?.into_inner();
+            let reply = asked.map_err(change_failed)?.into_inner();
             show::line(&match reply.told {
                 true => format!("{name} and this region have forgotten each other"),
                 false => format!(

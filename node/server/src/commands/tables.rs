@@ -1,6 +1,6 @@
 //! `stator tables`: what the accelerator does for which table.
 
-use super::connection::{connect, told};
+use super::connection::{change_failed, connect, told};
 use crate::{
     error::ServerError,
     settings::{Target, tables::TablesCommand},
@@ -22,11 +22,12 @@ pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerErr
             let for_http = (only_dax || promise.is_none()).then_some(!only_dax);
             let promise = promise.map(|promise| Promise::from(promise).into());
             let request = AccelerateTableRequest { table, promise, for_http };
-            let reply = admin.accelerate_table(request).await.map_err(told)?.into_inner();
+            let reply = admin.accelerate_table(request).await.map_err(change_failed)?.into_inner();
             list(reply.table.as_slice(), false);
         }
         TablesCommand::ClearAttributeLists => {
-            let reply = admin.clear_attribute_lists(ClearAttributeListsRequest {}).await.map_err(told)?.into_inner();
+            let reply =
+                admin.clear_attribute_lists(ClearAttributeListsRequest {}).await.map_err(change_failed)?.into_inner();
             show::line(match reply.had_lists {
                 true => "The attribute lists are deleted. Restart all DAX clients now: they still use the old ones.",
                 false => "There are no attribute lists.",

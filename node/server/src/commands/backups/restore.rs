@@ -3,7 +3,7 @@
 use super::{Client, connect, lost};
 use crate::commands::meter::Meter;
 use crate::{
-    commands::connection::told,
+    commands::connection::{change_failed, told},
     error::ServerError,
     settings::{Target, archive::ArchivePlace, backups::RestoreSettings},
     show,
@@ -24,7 +24,7 @@ pub async fn run(
     let mut node = connect(&target).await?;
     let target = to.unwrap_or_else(|| table.clone());
     if cancel {
-        node.cancel_restore(CancelRestoreRequest { target: target.clone() }).await.map_err(told)?;
+        node.cancel_restore(CancelRestoreRequest { target: target.clone() }).await.map_err(change_failed)?;
         show::line(&format!("the restore is cancelled, and {target} is deleted"));
         return Ok(());
     }
@@ -40,7 +40,7 @@ pub async fn run(
         ignore_clock_skew,
         chain,
     };
-    let restore = node.restore_table(request).await.map_err(told)?.into_inner();
+    let restore = node.restore_table(request).await.map_err(change_failed)?.into_inner();
     announce(&table, &restore);
     if !no_wait {
         let then = "`stator status` shows the table, and the same command follows it again";
@@ -88,7 +88,7 @@ async fn follow(node: &mut Client, restore: &Restore, then: &str) -> Result<Opti
 pub async fn drill(table: String, backup: Option<String>, target: &Target) -> Result<(), ServerError> {
     let mut node = connect(target).await?;
     let restore =
-        node.begin_drill(BeginDrillRequest { table: table.clone(), backup }).await.map_err(told)?.into_inner();
+        node.begin_drill(BeginDrillRequest { table: table.clone(), backup }).await.map_err(change_failed)?.into_inner();
     announce(&table, &restore);
     follow(&mut node, &restore, "the next drill deletes its table").await?;
     let compared = compare(&mut node, &table, &restore).await;

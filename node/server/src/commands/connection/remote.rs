@@ -114,12 +114,13 @@ impl Remote {
     pub(super) fn refusal(&self, status: StatusCode, body: &[u8]) -> Status {
         let (error, at): (Value, _) = (serde_json::from_slice(body).unwrap_or_default(), &self.authority);
         if error["__type"].as_str().is_some_and(|name| name.ends_with("#MissingAuthenticationTokenException")) {
-            return Status::unknown(format!(
+            return Status::unauthenticated(format!(
                 "{at} asks for an access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
             ));
         }
         match error["message"].as_str().or(error["Message"].as_str()) {
             Some(text) if status == StatusCode::SERVICE_UNAVAILABLE => Status::unavailable(text),
+            Some(text) if status.is_client_error() => Status::failed_precondition(text),
             Some(text) => Status::unknown(text),
             None => Status::unknown(format!(
                 "{at} answers {status}: name the clients' port of a node itself with --endpoint"
