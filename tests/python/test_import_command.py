@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from cluster import binary, wait_until
+from conftest import create_table
 from exports import export_files, with_wrong_crc
 
 on_one_node = pytest.mark.parametrize("cluster", ["one_node"], indirect=True)
@@ -98,6 +99,18 @@ def test_an_import_that_was_killed_goes_on(begin, run, client, table, tmp_path):
     assert (status, out) == (3, f"2 items were put into {table}\n5,000 errors: not all records are in\n")
     assert "resuming after 1 item of" in err and not list(kept.iterdir())
     assert [item["h"]["S"] for item in items(client, table)] == ["second"]
+
+
+def test_an_import_fails_if_its_table_is_replaced(begin, client, table, tmp_path):
+    # The errors fill the pipe, so the program waits until this test reads them.
+    (tmp_path / "1.csv").write_text("first,1\n" + "short\n" * 5_000)
+    process = begin("1.csv", "--table", table, "--header", "h,r")
+    wait_until(lambda: items(client, table), what="the item")
+    client.delete_table(TableName=table)
+    client.get_waiter("table_not_exists").wait(TableName=table, WaiterConfig={"Delay": 1})
+    create_table(client, table)
+    _, err = process.communicate(timeout=120)
+    assert process.returncode == 1 and "deleted and created again" in err
 
 
 def test_what_is_not_one_table_is_refused_before_a_table_is_made(run, client, table_name, tmp_path):

@@ -97,6 +97,7 @@ pub async fn run(arguments: ImportArgs) -> Result<ExitCode, ServerError> {
             return Err(damaged(file, &reason, &table, &progress.place));
         }
     }
+    table.check_not_replaced(&mut client).await?;
     let place = progress.end();
     show::line(&format!("{} put into {}", items_were(place.items), table.name));
     if place.errors > 0 {

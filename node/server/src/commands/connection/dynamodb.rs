@@ -101,7 +101,12 @@ impl DynamoDb {
     pub async fn attempt(&mut self, operation: &str, body: Bytes, within: Duration) -> Result<Value, Refusal> {
         let sent = tokio::time::timeout(within, self.send(&format!("DynamoDB_20120810.{operation}"), body)).await;
         match sent.unwrap_or_else(|_| Err("no answer in time".into())) {
-            Ok((StatusCode::OK, body)) => Ok(serde_json::from_slice(&body).unwrap_or_default()),
+            // An unreadable response is no success: it may have listed unprocessed items.
+            Ok((StatusCode::OK, body)) => serde_json::from_slice(&body).map_err(|error| Refusal {
+                name: String::new(),
+                message: format!("the response of {} is not JSON: {error}", self.remote.authority),
+                may_pass: false,
+            }),
             Ok((status, body)) => {
                 let error: Value = serde_json::from_slice(&body).unwrap_or_default();
                 let name = error["__type"].as_str().and_then(|name| name.rsplit('#').next()).unwrap_or_default();

@@ -51,6 +51,18 @@ impl Table {
         }
     }
 
+    /// Fails if the name now belongs to another table. Writes address a table by name, so they do not notice that.
+    pub async fn check_not_replaced(&self, client: &mut DynamoDb) -> Result<(), ServerError> {
+        let reply = client.call("DescribeTable", json!({ "TableName": self.name }).to_string()).await?;
+        if Table::read(&self.name, &reply["Table"]).id == self.id {
+            return Ok(());
+        }
+        Err(ServerError::Administration(format!(
+            "the table {} was deleted and created again during the import, and lacks items: run the command again",
+            self.name
+        )))
+    }
+
     fn read(name: &str, described: &Value) -> Table {
         let list = |member: &str| described[member].as_array().into_iter().flatten();
         let attribute = |element: &Value| element["AttributeName"].as_str().map(str::to_owned);
