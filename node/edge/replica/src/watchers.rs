@@ -126,8 +126,8 @@ impl Watcher {
 struct Watched {
     watcher: Arc<Watcher>,
     holds: Holds,
-    /// The number of the last news about this partition; `None`: its lease is not renewed, because it has missed news or the
-    /// table is being deleted.
+    /// The number of the last news about this partition; `None`: its lease is not renewed, because it has missed
+    /// news or the table is being deleted.
     last: Option<u64>,
     /// Until when it may answer reads, on the elapsed clock.
     lent_until: Duration,

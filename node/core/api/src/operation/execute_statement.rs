@@ -153,7 +153,7 @@ impl ExecuteStatement {
         Ok(())
     }
 
-    /// Where the next page goes on: version, the table's id (from version 2 on), digest, queries done, the last key as JSON.
+    /// The next page's start: version, table id (from version 2 on), digest, queries done, the last key as JSON.
     fn token(&self, table: Option<TableId>, queries_done: usize, key: &[u8]) -> String {
         let queries_done = u32::try_from(queries_done).unwrap_or(u32::MAX);
         let head = match table {
