@@ -93,7 +93,7 @@ impl CodeSource for Outside {
 }
 
 impl Credentials for Outside {
-    fn issue(&self, _: &str) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>> {
+    fn issue(&self, _: u64) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>> {
         let text = || "x".to_owned();
         let credentials = SessionCredentials {
             access_key_id: text(),
@@ -167,6 +167,7 @@ async fn case(
     let deployment = Arc::new(Deployment {
         arn: "arn:aws:lambda:us-east-1:000000000000:function:measured:1".to_owned(),
         name: "measured".to_owned(),
+        function_id: 1,
         version: "1".to_owned(),
         runtime: runtime.to_owned(),
         handler: "index.handler".to_owned(),

@@ -11,6 +11,8 @@ pub struct Deployment {
     pub arn: String,
     /// The bare name.
     pub name: String,
+    /// Unlike the name, never used for another function.
+    pub function_id: u64,
     /// `$LATEST` or a number.
     pub version: String,
     /// As in CreateFunction: `python3.12`, `nodejs22.x`, `provided.al2023`.
@@ -147,8 +149,8 @@ pub struct CredentialsError(pub String);
 
 /// Who issues credentials.
 pub trait Credentials: Send + Sync + 'static {
-    /// New credentials for one instance of a function (its qualified ARN).
-    fn issue(&self, function_arn: &str) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>>;
+    /// New credentials for one instance of the function with this [`Deployment::function_id`].
+    fn issue(&self, function_id: u64) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>>;
 }
 
 /// Where the lines go that functions print.

@@ -123,7 +123,7 @@ impl Starter {
             Family::Provided | Family::Wasm => None,
         };
         let held = self.part("code", machine.code.hold(deployment.code_sha256)).await?;
-        let credentials = self.part("credentials", self.credentials.issue(&deployment.arn)).await?;
+        let credentials = self.part("credentials", self.credentials.issue(deployment.function_id)).await?;
         let id = format!("{:032x}", self.environment.random.next_u128());
         let stream = self.stream(deployment, &id);
         let start = |error: io::Error| RunError::Start(error.to_string());

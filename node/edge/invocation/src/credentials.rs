@@ -1,10 +1,10 @@
 //! Credentials for functions. They are derived from a key of the cluster, so they are stored nowhere.
 
-use crate::functions::FUNCTION_ARN;
+use stator_catalog::FunctionId;
 use stator_cluster::Tables;
 use stator_environment::{BoxFuture, Environment};
 use stator_functions::{Credentials, CredentialsError, SessionCredentials};
-use stator_lambda::{FunctionReference, SessionKey};
+use stator_lambda::SessionKey;
 use std::{sync::Arc, time::Duration};
 
 /// How long credentials are valid. No instance of a function lives as long.
@@ -21,15 +21,16 @@ impl FunctionCredentials {
         FunctionCredentials { tables, environment }
     }
 
-    fn session(&self, function_arn: &str) -> Result<SessionCredentials, CredentialsError> {
+    fn session(&self, id: FunctionId) -> Result<SessionCredentials, CredentialsError> {
         let catalog = self.tables.catalog();
         let error = |text: &str| CredentialsError(text.to_owned());
         let now_ms = self.environment.clock.wall_ms();
         let key = SessionKey::of(&catalog, now_ms).ok_or_else(|| error("the cluster is not made yet"))?;
-        let reference = FunctionReference::parse(function_arn).ok_or_else(|| error(FUNCTION_ARN))?;
-        let function = catalog.functions().get(&reference.name).ok_or_else(|| error("the function is gone"))?;
+        if !catalog.functions().iter().any(|function| function.id == id) {
+            return Err(error("the function is gone"));
+        }
         let ends_ms = now_ms.saturating_add(SESSION.as_millis() as u64);
-        let session = key.issue(function.id, ends_ms, self.environment.random.next_u64());
+        let session = key.issue(id, ends_ms, self.environment.random.next_u64());
         Ok(SessionCredentials {
             access_key_id: session.access_key,
             secret_access_key: session.secret,
@@ -40,8 +41,8 @@ impl FunctionCredentials {
 }
 
 impl Credentials for FunctionCredentials {
-    fn issue(&self, function_arn: &str) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>> {
-        let session = self.session(function_arn);
+    fn issue(&self, function_id: u64) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>> {
+        let session = self.session(FunctionId(function_id));
         Box::pin(async move { session })
     }
 }

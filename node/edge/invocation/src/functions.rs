@@ -16,8 +16,6 @@ use std::{
 };
 use tokio::sync::Notify;
 
-pub(crate) const FUNCTION_ARN: &str = "this is no ARN of a function";
-
 /// How often to look for functions that were deleted or changed.
 const RETIRE_LOOK_EVERY: Duration = Duration::from_secs(1);
 

@@ -175,6 +175,7 @@ fn deployment(function: &Function, number: Option<u64>, version: &FunctionVersio
     Deployment {
         arn: owner.function_arn(&function.name, Some(&shown)),
         name: function.name.clone(),
+        function_id: function.id.0,
         version: shown,
         runtime: configuration.runtime.clone(),
         handler: configuration.handler.clone(),

@@ -40,7 +40,7 @@ impl CodeSource for Outside {
 }
 
 impl Credentials for Outside {
-    fn issue(&self, _arn: &str) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>> {
+    fn issue(&self, _function_id: u64) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>> {
         *self.issued.lock() += 1;
         let credentials = SessionCredentials {
             access_key_id: "KEY".to_owned(),
@@ -152,6 +152,7 @@ impl World {
         Deployment {
             arn: format!("arn:aws:lambda:us-east-1:000000000000:function:{}:$LATEST", hex(&code_sha256[..4])),
             name: "tested".to_owned(),
+            function_id: 1,
             version: "$LATEST".to_owned(),
             runtime: runtime.to_owned(),
             handler: handler.to_owned(),
