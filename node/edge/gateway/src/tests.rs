@@ -7,6 +7,7 @@ mod browsers;
 mod client;
 mod connections;
 mod dax;
+mod events;
 mod exactness;
 mod forwarding;
 mod functions;

@@ -415,7 +415,7 @@ impl Functions {
 
     /// Has the catalog's leader make a change.
     async fn make(&self, change: FunctionChange, deadline: Deadline) -> Result<Outcome, LambdaError> {
-        self.tables.change(Change::Function(Box::new(change)), deadline).await.map_err(|error| match error {
+        self.lease.change(Change::Function(Box::new(change)), deadline).await.map_err(|error| match error {
             ChangeError::Refused(refusal) => refusal.into(),
             // The change may still be made.
             ChangeError::DeadlinePassed => LambdaError::internal(),
@@ -455,11 +455,11 @@ impl Functions {
             let refused = |why: &str| Err(LambdaError::invalid(format!("The destination ARN {arn} is invalid: {why}")));
             match Destination::parse(arn, &owner) {
                 None => return refused("it names neither a function nor a table of this cluster"),
-                Some(Destination::Function(reference)) => {
-                    if self.known(&reference, deadline).await.is_err() {
-                        return refused("there is no such function");
-                    }
-                }
+                Some(Destination::Function(reference)) => match self.known(&reference, deadline).await {
+                    Ok(_) => {}
+                    Err(LambdaError::Refused(_)) => return refused("there is no such function"),
+                    Err(error) => return Err(error),
+                },
                 Some(Destination::Table(name)) => {
                     let Some(table) = self.door.table(&name, deadline).await? else {
                         return refused("there is no such table");

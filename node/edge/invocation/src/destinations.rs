@@ -1,44 +1,58 @@
 //! Sends the outcome of events to the destinations of their function.
+//!
+//! Source: AWS Lambda Developer Guide, "Capturing records of Lambda asynchronous invocations".
 
 use crate::{
-    events::{event_settings, version_of},
+    events::{AGE_S_MAX, STEP_MAX, event_settings},
     functions::Functions,
     invoke::{Event, Ran, failure},
-    queue::Queued,
+    queue::{Delivery, Queued},
 };
 use bytes::Bytes;
+use serde::de::IgnoredAny;
 use serde_json::{Value as Json, json};
-use stator_api::date_time;
-use stator_catalog::{Function, LATEST, TableDescription};
+use stator_api::{arn::Owner, date_time};
+use stator_catalog::{Catalog, Function, LATEST, TableDescription};
 use stator_changelog::{ChangedBy, HOPS_MAX};
 use stator_cluster::{Consistency, Deadline};
 use stator_functions::Outcome;
-use stator_item::{
-    Item, Key, KeyPart, Uuid, Value,
-    row::item_encoding,
-    size::{ITEM_BYTES_MAX, item_size},
-};
+use stator_item::{Item, Key, KeyPart, Number, Uuid, Value, row::item_encoding, size::ITEM_BYTES_MAX};
 use stator_lambda::{
     LambdaError, lineage,
     operation::{Destination, EVENT_PAYLOAD_BYTES_MAX},
 };
-use stator_partition::items::{Put, WriteOptions};
+use stator_partition::{
+    Refusal,
+    items::{Put, WriteOptions},
+};
+use stator_policy::{Caller, Policy, Request};
 
-/// What became of an event.
+/// Most bytes of an item's `record`. The rest is left for the key and the other attributes.
+const ITEM_RECORD_BYTES_MAX: usize = ITEM_BYTES_MAX - 1_024;
+
+/// How an event ended.
 pub(crate) enum Fate {
     Answered(Ran),
-    /// The function failed, and will be called again.
-    Again,
     /// The function failed for the last time.
     Failed(Ran),
     TooOld,
     /// Too many calls of functions in a row have led to the event.
     Looped,
-    /// The function could not be called.
-    NotTried(LambdaError),
 }
 
-/// An event, and what became of it.
+impl Fate {
+    /// `requestContext.condition` of the invocation record.
+    fn condition(&self) -> &'static str {
+        match self {
+            Fate::Answered(_) => "Success",
+            Fate::Failed(_) => "RetriesExhausted",
+            Fate::TooOld => "EventAgeExceeded",
+            Fate::Looped => "RecursiveInvocation",
+        }
+    }
+}
+
+/// An event, and how it ended.
 #[derive(Clone, Copy)]
 pub(crate) struct EventOutcome<'a> {
     pub queued: &'a Queued,
@@ -46,190 +60,263 @@ pub(crate) struct EventOutcome<'a> {
     pub fate: &'a Fate,
 }
 
-impl EventOutcome<'_> {
-    /// How many calls of functions in a row have led to the event.
-    fn hops(&self) -> u8 {
-        lineage::hops(&self.queued.event.trace_id)
+/// The answer of a destination that no retry would change.
+enum Sent {
+    Delivered,
+    /// With the reason.
+    Rejected(String),
+}
+
+/// Builds and delivers the messages for destinations and dead-letter targets.
+pub(crate) struct Destinations<'a> {
+    pub functions: &'a Functions,
+    pub owner: Owner,
+}
+
+impl Destinations<'_> {
+    /// Sends the outcome to the function's destinations. Returns the messages that must be queued for a retry.
+    pub async fn notify(&self, outcome: EventOutcome<'_>) -> Vec<Queued> {
+        let messages = self.messages(outcome);
+        if !matches!(outcome.fate, Fate::Answered(_)) {
+            self.report_discard(outcome.queued, outcome.fate.condition(), !messages.is_empty());
+        }
+        let mut undelivered = Vec::new();
+        for message in messages {
+            if let Err(error) = self.deliver(&message).await {
+                tracing::info!(function = %message.function, request = %outcome.queued.event.request_id, %error,
+                    "a destination is unavailable; its message is queued");
+                undelivered.push(message);
+            }
+        }
+        undelivered
+    }
+
+    /// Counts and logs an event that leaves the queue without a successful call.
+    pub fn report_discard(&self, queued: &Queued, reason: &str, has_destination: bool) {
+        self.functions.metrics.events_discarded.inc();
+        if !has_destination {
+            self.functions.metrics.events_dropped.inc();
+        }
+        tracing::warn!(function = %queued.function, request = %queued.event.request_id, reason, has_destination,
+            "an event was discarded");
+    }
+
+    fn messages(&self, outcome: EventOutcome<'_>) -> Vec<Queued> {
+        let EventOutcome { queued, function, fate } = outcome;
+        let hops = lineage::hops(&queued.event.trace_id);
+        if hops > HOPS_MAX && !function.allows_recursion {
+            // The destination itself is a part of this loop, so a message to it would continue the loop.
+            return Vec::new();
+        }
+        let message = |arn: String, payload: Bytes| {
+            let trace_id = lineage::with_hops(&queued.event.trace_id, &function.name, hops.saturating_add(1));
+            let event = Event { request_id: self.functions.new_request_id(), payload, trace_id, client_context: None };
+            let role = function.latest.configuration.role.clone();
+            let mut message = Queued::new(function, None, event, self.functions.environment.clock.wall_ms());
+            message.delivery = Some(Delivery { arn, role, request_id: queued.event.request_id.clone() });
+            message
+        };
+        let settings = event_settings(function, queued.qualifier.as_deref());
+        let (destination, letter_target) = match fate {
+            Fate::Answered(_) => (settings.on_success, None),
+            _ => (settings.on_failure, dead_letter(function, queued.qualifier.as_deref())),
+        };
+        let record = destination.map(|arn| {
+            let is_table = matches!(Destination::parse(&arn, &self.owner), Some(Destination::Table(_)));
+            message(arn, self.record(outcome, if is_table { ITEM_RECORD_BYTES_MAX } else { EVENT_PAYLOAD_BYTES_MAX }))
+        });
+        // A dead letter is the event itself.
+        let letter = letter_target.map(|arn| message(arn, queued.event.payload.clone()));
+        record.into_iter().chain(letter).collect()
+    }
+
+    /// Lambda's invocation record, in at most `bytes_max` bytes.
+    fn record(&self, outcome: EventOutcome<'_>, bytes_max: usize) -> Bytes {
+        let EventOutcome { queued, function, fate } = outcome;
+        let ran = match fate {
+            Fate::Answered(ran) | Fate::Failed(ran) => Some(ran),
+            Fate::TooOld | Fate::Looped => None,
+        };
+        let qualifier = queued.qualifier.as_deref().unwrap_or(LATEST);
+        let mut record = json!({
+            "version": "1.0",
+            "timestamp": format!("{}Z", date_time::milliseconds(self.functions.environment.clock.wall_ms())),
+            "requestContext": {
+                "requestId": queued.event.request_id,
+                "functionArn": self.owner.function_arn(&function.name, Some(qualifier)),
+                "condition": fate.condition(),
+                "approximateInvokeCount": queued.failures + u64::from(ran.is_some()),
+            },
+        });
+        let mut payloads = vec![("requestPayload", &queued.event.payload[..])];
+        if let Some(ran) = ran {
+            let mut response = json!({ "statusCode": 200, "executedVersion": ran.version });
+            let payload = match &ran.invoked.outcome {
+                Outcome::Answered { payload } => payload,
+                Outcome::Failed { kind, payload } => {
+                    response["functionError"] = failure(*kind).into();
+                    payload
+                }
+            };
+            record["responseContext"] = response;
+            payloads.push(("responsePayload", &payload[..]));
+        }
+        let (text, omitted) = with_payloads(&record, &payloads, bytes_max);
+        if !omitted.is_empty() {
+            self.functions.metrics.records_truncated.inc();
+            tracing::warn!(function = %function.name, request = %queued.event.request_id, ?omitted,
+                "an invocation record is too large for its destination; payloads were left out");
+        }
+        text.into()
+    }
+
+    /// Sends a message once. `Ok`: it was delivered or given up. `Err`: it must be sent again later.
+    pub async fn deliver(&self, message: &Queued) -> Result<(), LambdaError> {
+        let Some(delivery) = &message.delivery else { return Ok(()) };
+        let age_ms = self.functions.environment.clock.wall_ms().saturating_sub(message.accepted_ms);
+        let reason = match self.send(message, delivery).await {
+            Ok(Sent::Delivered) => return Ok(()),
+            Ok(Sent::Rejected(reason)) => reason,
+            Err(error) if age_ms > u64::from(AGE_S_MAX) * 1_000 => format!("unavailable for six hours: {error}"),
+            Err(error) => {
+                self.functions.metrics.delivery_retries.inc();
+                return Err(error);
+            }
+        };
+        self.functions.metrics.delivery_failures.inc();
+        tracing::warn!(function = %message.function, request = %delivery.request_id, destination = %delivery.arn,
+            %reason, "the outcome of an event cannot be delivered and is lost");
+        Ok(())
+    }
+
+    async fn send(&self, message: &Queued, delivery: &Delivery) -> Result<Sent, LambdaError> {
+        let functions = self.functions;
+        let deadline = functions.deadline(STEP_MAX);
+        let rejected = |reason: &str| Ok(Sent::Rejected(reason.to_owned()));
+        match Destination::parse(&delivery.arn, &self.owner) {
+            Some(Destination::Function(reference)) => match functions.known(&reference, deadline).await {
+                Ok(function) => {
+                    let event = Event { request_id: functions.new_request_id(), ..message.event.clone() };
+                    functions.accept(&function, reference.qualifier.as_deref(), event, deadline).await?;
+                    Ok(Sent::Delivered)
+                }
+                Err(LambdaError::Refused(_)) => rejected("the function does not exist"),
+                Err(error) => Err(error),
+            },
+            Some(Destination::Table(name)) => {
+                // An old catalog could lack the table or its policy.
+                functions.lease.catalog(deadline).await?;
+                let Some(table) = functions.door.table(&name, deadline).await? else {
+                    return rejected("the table does not exist");
+                };
+                if !table.has_only_string_hash_key() {
+                    return rejected("the table's key is not a string hash key alone");
+                }
+                let caller = Caller::session(&self.owner.account_id, &delivery.role, &message.function);
+                if self.denies_put_item(&functions.tables.catalog(), &table, &caller) {
+                    return rejected("the table's policy denies PutItem to the function's role");
+                }
+                match self.write_items(&table, message, &delivery.request_id, deadline).await {
+                    Ok(()) => Ok(Sent::Delivered),
+                    Err(Refusal::Invalid(reason)) => Ok(Sent::Rejected(reason)),
+                    Err(refusal) => Err(refusal.into()),
+                }
+            }
+            None => rejected("the ARN names no function or table of this cluster"),
+        }
+    }
+
+    fn denies_put_item(&self, catalog: &Catalog, table: &TableDescription, caller: &Caller) -> bool {
+        let Some(stored) = catalog.resource_policies().get(table.id, None) else { return false };
+        // A stored policy that cannot be parsed comes from a newer release. Deny, to be safe.
+        let Ok(policy) = Policy::parse(&stored.document) else { return true };
+        let resource = self.owner.table_arn(&table.name);
+        let now_ms = self.functions.environment.clock.wall_ms();
+        // The node itself writes, so the request has no source address, and counts as secure.
+        let action = "dynamodb:PutItem";
+        policy.denies(&Request { caller, action, resource: &resource, now_ms, is_secure: true, source: None })
+    }
+
+    /// Writes a message under its event's request id, so that a repeated delivery adds no item. A dead letter that
+    /// exceeds one item continues under `ID#2`, `ID#3`.
+    async fn write_items(
+        &self,
+        table: &TableDescription,
+        message: &Queued,
+        request_id: &str,
+        deadline: Deadline,
+    ) -> Result<(), Refusal> {
+        let parts = split(&message.event.payload, ITEM_RECORD_BYTES_MAX);
+        let count = parts.len();
+        // The first part is written last, so that its reader finds all the others.
+        for (index, part) in parts.into_iter().enumerate().rev() {
+            let id = if index == 0 { request_id.to_owned() } else { format!("{request_id}#{}", index + 1) };
+            let mut item = Item::from([
+                ("functionName".to_owned(), Value::String(message.function.clone())),
+                ("record".to_owned(), part),
+            ]);
+            if count > 1 {
+                item.insert("parts".to_owned(), Value::Number(Number::from_u64(count as u64)));
+            }
+            // Inserted last, as the key's attribute may have the name of another one.
+            item.insert(table.key.hash.name.clone(), Value::String(id.clone()));
+            let key = Key { hash: KeyPart::String(id), range: None };
+            let place = (table.id, key.token());
+            let by = ChangedBy::at(lineage::hops(&message.event.trace_id));
+            let options = WriteOptions { by, ..WriteOptions::default() };
+            let put = Put { key, item: item_encoding(&item).into(), options };
+            self.functions.door.ask(place, put, Consistency::Strong, deadline).await?;
+        }
+        Ok(())
     }
 }
 
 impl Functions {
-    /// Sends the outcome to the function's destinations.
-    pub(crate) async fn tell(&self, outcome: EventOutcome<'_>, deadline: Deadline) -> Result<(), LambdaError> {
-        if outcome.hops() > HOPS_MAX && !outcome.function.allows_recursion {
-            // The destination itself is a part of this loop, so telling it would continue the loop.
-            self.metrics.events_dropped.inc();
-            return Ok(());
-        }
-        let settings = event_settings(outcome.function, outcome.queued.qualifier.as_deref());
-        let succeeded = matches!(outcome.fate, Fate::Answered(_));
-        let destination = if succeeded { settings.on_success } else { settings.on_failure };
-        let dead_letter =
-            if succeeded { None } else { dead_letter(outcome.function, outcome.queued.qualifier.as_deref()) };
-        if !succeeded && destination.is_none() && dead_letter.is_none() {
-            self.metrics.events_dropped.inc();
-            tracing::info!(function = %outcome.function.name, request = %outcome.queued.event.request_id,
-                "an event was given up, and its function has no destination for that");
-        }
-        if let Some(arn) = destination {
-            let record = self.record(outcome)?;
-            self.send(&arn, outcome, record, deadline).await?;
-        }
-        if let Some(arn) = dead_letter {
-            // A dead letter is the event itself.
-            self.send(&arn, outcome, Record::event(&outcome.queued.event), deadline).await?;
-        }
-        Ok(())
-    }
-
-    /// The record that Lambda sends to destinations.
-    fn record(&self, outcome: EventOutcome<'_>) -> Result<Record, LambdaError> {
-        let (ran, condition) = match outcome.fate {
-            Fate::Answered(ran) => (Some(ran), "Success"),
-            Fate::Failed(ran) => (Some(ran), "RetriesExhausted"),
-            Fate::Looped => (None, "RecursiveInvocation"),
-            Fate::TooOld | Fate::Again | Fate::NotTried(_) => (None, "EventAgeExceeded"),
-        };
-        let tries = outcome.queued.failures + u64::from(ran.is_some());
-        let qualifier = outcome.queued.qualifier.as_deref().unwrap_or(LATEST);
-        let mut record = json!({
-            "version": "1.0",
-            "timestamp": format!("{}Z", date_time::milliseconds(self.environment.clock.wall_ms())),
-            "requestContext": {
-                "requestId": outcome.queued.event.request_id,
-                "functionArn": self.owner()?.function_arn(&outcome.function.name, Some(qualifier)),
-                "condition": condition,
-                "approximateInvokeCount": tries,
-            },
-            "requestPayload": parsed(&outcome.queued.event.payload),
-        });
-        if let (Some(ran), Some(members)) = (ran, record.as_object_mut()) {
-            let mut response = json!({ "statusCode": 200, "executedVersion": version_of(Some(ran)) });
-            let payload = match &ran.invoked.outcome {
-                Outcome::Answered { payload } => payload,
-                Outcome::Failed { kind, payload } => {
-                    if let Some(response) = response.as_object_mut() {
-                        response.insert("functionError".to_owned(), failure(*kind).into());
-                    }
-                    payload
-                }
-            };
-            members.insert("responseContext".to_owned(), response);
-            members.insert("responsePayload".to_owned(), parsed(payload));
-        }
-        Ok(Record { record })
-    }
-
-    async fn send(
-        &self,
-        arn: &str,
-        outcome: EventOutcome<'_>,
-        record: Record,
-        deadline: Deadline,
-    ) -> Result<(), LambdaError> {
-        let gone =
-            || tracing::warn!(destination = arn, "what became of an event cannot be told: its destination is gone");
-        match Destination::parse(arn, &self.owner()?) {
-            Some(Destination::Function(reference)) => match self.known(&reference, deadline).await {
-                Ok(function) => {
-                    let event = Event {
-                        request_id: self.new_request_id(),
-                        payload: record.text(EVENT_PAYLOAD_BYTES_MAX),
-                        trace_id: lineage::with_hops(
-                            &outcome.queued.event.trace_id,
-                            &outcome.function.name,
-                            outcome.hops().saturating_add(1),
-                        ),
-                        client_context: None,
-                    };
-                    self.accept(&function, reference.qualifier.as_deref(), event, deadline).await
-                }
-                Err(LambdaError::Refused(_)) => {
-                    gone();
-                    Ok(())
-                }
-                Err(error) => Err(error),
-            },
-            Some(Destination::Table(name)) => match self.door.table(&name, deadline).await? {
-                Some(table) if table.has_only_string_hash_key() => {
-                    self.write_record(&table, outcome, &record, deadline).await
-                }
-                _ => {
-                    gone();
-                    Ok(())
-                }
-            },
-            None => {
-                gone();
-                Ok(())
-            }
-        }
-    }
-
-    /// An item under the request's id, so that telling twice writes one.
-    async fn write_record(
-        &self,
-        table: &TableDescription,
-        outcome: EventOutcome<'_>,
-        record: &Record,
-        deadline: Deadline,
-    ) -> Result<(), LambdaError> {
-        let id = &outcome.queued.event.request_id;
-        let item = |record: &[u8]| {
-            let record = String::from_utf8_lossy(record).into_owned();
-            let mut item = Item::from([
-                ("functionName".to_owned(), Value::String(outcome.function.name.clone())),
-                ("record".to_owned(), Value::String(record)),
-            ]);
-            // Inserted last, as the key's attribute may have the name of another one.
-            item.insert(table.key.hash.name.clone(), Value::String(id.clone()));
-            item
-        };
-        let mut whole = item(&record.text(usize::MAX));
-        if item_size(&whole) > ITEM_BYTES_MAX {
-            whole = item(&record.without_payloads());
-        }
-        let key = Key { hash: KeyPart::String(id.clone()), range: None };
-        let place = (table.id, key.token());
-        let options = WriteOptions { by: ChangedBy::at(outcome.hops().saturating_add(1)), ..WriteOptions::default() };
-        let put = Put { key, item: item_encoding(&whole).into(), options };
-        self.door.ask(place, put, Consistency::Strong, deadline).await?;
-        Ok(())
-    }
-
     /// A UUID.
     pub(crate) fn new_request_id(&self) -> String {
         Uuid(self.environment.random.next_u128()).to_string()
     }
 }
 
-/// A message to a destination.
-struct Record {
-    record: Json,
+/// The text of the non-empty object `record` with the payloads as further members, and the names of those payloads
+/// that are `null` because they do not fit. JSON is copied and not parsed, because parsing would round its numbers.
+/// Any other payload becomes a string.
+fn with_payloads<'n>(record: &Json, payloads: &[(&'n str, &[u8])], bytes_max: usize) -> (String, Vec<&'n str>) {
+    /// Room for a later payload's name with `null`, and for the closing brace.
+    const RESERVED_BYTES: usize = 32;
+    let (mut text, mut omitted) = (record.to_string(), Vec::new());
+    text.pop();
+    for &(name, payload) in payloads {
+        text.push_str(&format!(",\"{name}\":"));
+        let value = match std::str::from_utf8(payload) {
+            Ok(json) if serde_json::from_str::<IgnoredAny>(json).is_ok() => json.to_owned(),
+            _ => Json::String(String::from_utf8_lossy(payload).into_owned()).to_string(),
+        };
+        if text.len() + value.len() + RESERVED_BYTES <= bytes_max {
+            text.push_str(&value);
+        } else {
+            text.push_str("null");
+            omitted.push(name);
+        }
+    }
+    text.push('}');
+    (text, omitted)
 }
 
-impl Record {
-    fn event(event: &Event) -> Record {
-        Record { record: parsed(&event.payload) }
+/// Splits a payload into strings of at most `bytes_max` bytes (at least 4), or into binary values if it is not UTF-8.
+fn split(payload: &Bytes, bytes_max: usize) -> Vec<Value> {
+    let Ok(mut rest) = std::str::from_utf8(payload) else {
+        return payload.chunks(bytes_max).map(|part| Value::Binary(payload.slice_ref(part))).collect();
+    };
+    let mut parts = Vec::new();
+    while rest.len() > bytes_max {
+        let end = (1..=bytes_max).rfind(|end| rest.is_char_boundary(*end)).unwrap_or(rest.len());
+        let (part, after) = rest.split_at(end);
+        parts.push(Value::String(part.to_owned()));
+        rest = after;
     }
-
-    /// The record as text, without its payloads if it would be longer than `bytes_max`.
-    fn text(&self, bytes_max: usize) -> Bytes {
-        let text = self.record.to_string();
-        if text.len() <= bytes_max { text.into() } else { self.without_payloads() }
-    }
-
-    fn without_payloads(&self) -> Bytes {
-        let mut record = self.record.clone();
-        if let Some(members) = record.as_object_mut() {
-            for name in ["requestPayload", "responsePayload"] {
-                if let Some(payload) = members.get_mut(name) {
-                    *payload = Json::Null;
-                }
-            }
-        }
-        record.to_string().into()
-    }
+    parts.push(Value::String(rest.to_owned()));
+    parts
 }
 
 /// The ARN of a version's dead-letter destination.
@@ -242,7 +329,32 @@ fn dead_letter(function: &Function, qualifier: Option<&str>) -> Option<String> {
     version.configuration.dead_letter.clone()
 }
 
-/// The payload as JSON, or as a string if it is not JSON.
-fn parsed(payload: &[u8]) -> Json {
-    serde_json::from_slice(payload).unwrap_or_else(|_| Json::String(String::from_utf8_lossy(payload).into_owned()))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_copies_json_payloads_and_quotes_others() {
+        let numbers = "[123456789012345678901234567890, 51.248178375505404]";
+        let payloads = [("a", numbers.as_bytes()), ("b", "1, \"c\": 2".as_bytes())];
+        let (text, omitted) = with_payloads(&json!({ "v": 1 }), &payloads, 1_000);
+        assert_eq!(text, format!(r#"{{"v":1,"a":{numbers},"b":"1, \"c\": 2"}}"#));
+        assert!(omitted.is_empty());
+    }
+
+    #[test]
+    fn a_record_leaves_out_only_the_payload_that_does_not_fit() {
+        let large = "1".repeat(100);
+        let payloads = [("a", "2".as_bytes()), ("b", large.as_bytes())];
+        let (text, omitted) = with_payloads(&json!({ "v": 1 }), &payloads, 100);
+        assert_eq!((text.as_str(), omitted), (r#"{"v":1,"a":2,"b":null}"#, vec!["b"]));
+    }
+
+    #[test]
+    fn splitting_keeps_characters_whole_and_invalid_utf8_unchanged() {
+        let text = |part: &str| Value::String(part.to_owned());
+        assert_eq!(split(&Bytes::from("abc€d"), 4), [text("abc"), text("€d")]);
+        let binary = |part: &'static [u8]| Value::Binary(Bytes::from_static(part));
+        assert_eq!(split(&Bytes::from_static(b"abc\xffd"), 4), [binary(b"abc\xff"), binary(b"d")]);
+    }
 }

@@ -1,30 +1,116 @@
 //! Asynchronous invocation: events are accepted, then worked on by the node that leads their queue.
 
 use crate::{
-    destinations::{EventOutcome, Fate},
+    destinations::{Destinations, EventOutcome, Fate},
     functions::Functions,
-    invoke::{Event, Ran, reference},
-    queue::Queued,
+    invoke::{Event, reference},
+    queue::{EventId, Queued},
+    slots::Slots,
 };
 use parking_lot::Mutex;
 use stator_catalog::{EventInvokeConfig, Function, LATEST};
 use stator_cluster::Deadline;
 use stator_functions::Outcome;
 use stator_lambda::LambdaError;
-use stator_partition::Refusal;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use stator_partition::items::Position;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How old an event may be unless its function says otherwise (Lambda: six hours).
-const AGE_S_MAX: u32 = 21_600;
+pub(crate) const AGE_S_MAX: u32 = 21_600;
 /// How often an event is tried again unless its function says otherwise.
 const RETRIES_MAX: u32 = 2;
-/// How long it may take to store the outcome of an event.
-const SETTLE_MAX: Duration = Duration::from_secs(10);
-/// How long one search for due events may take.
+/// How long one step for an event may take, other than the call of its function.
+pub(crate) const STEP_MAX: Duration = Duration::from_secs(10);
+/// How often a node tries to store the outcome of a call. After that the function is called again.
+const STORE_ATTEMPTS: u64 = 8;
+/// How long reading one page of a queue may take.
 const LOOK_MAX: Duration = Duration::from_secs(5);
+/// Events that are read from the head of a queue.
+const HEAD_PAGE: u64 = 32;
+/// Events that are read in one step of the scan behind the head.
+const SCAN_PAGE: u64 = 256;
 
-/// The ids of the events that this node works on.
-pub(crate) type Working = Arc<Mutex<BTreeSet<(u64, String)>>>;
+/// The change to the queue after one attempt.
+enum Next {
+    /// Replace the event by this one, which is due later.
+    Postpone(Box<Queued>),
+    /// Queue these messages, which their destinations have not taken yet, and remove the event.
+    Finish(Vec<Queued>),
+}
+
+/// Finds due events and starts a task for each.
+struct Dispatcher {
+    functions: Arc<Functions>,
+    slots: Slots,
+    /// Events whose tasks have ended. Their slots are released only between polls, because a page that was read
+    /// earlier may still list them, and they would run twice.
+    finished: Arc<Mutex<Vec<EventId>>>,
+    /// Where the scan of each queue continues.
+    cursors: BTreeMap<u64, Position>,
+    /// When the scans take their next step, on the elapsed clock.
+    next_scan: Duration,
+    polls: usize,
+}
+
+impl Dispatcher {
+    /// Starts events from the head of each queue that this node leads. A head may be full of events of functions that
+    /// have used up their slots, so a scan also cycles through the rest of each queue.
+    async fn poll(&mut self) {
+        let finished = std::mem::take(&mut *self.finished.lock());
+        for event in &finished {
+            self.slots.release(event);
+        }
+        let mut queues = self.functions.queue.led();
+        // The queues take turns, because the first one gets the free slots.
+        self.polls = self.polls.wrapping_add(1);
+        let first = self.polls % queues.len().max(1);
+        queues.rotate_left(first);
+        let mut head_ends = Vec::new();
+        for queue in queues {
+            if self.slots.free() == 0 {
+                return;
+            }
+            if let Some(end) = self.start_page(queue, None, HEAD_PAGE).await {
+                head_ends.push((queue, end));
+            }
+        }
+        let now = self.functions.environment.clock.elapsed();
+        if now < self.next_scan {
+            return;
+        }
+        self.next_scan = now + self.functions.settings.events_look_every;
+        let mut cursors = std::mem::take(&mut self.cursors);
+        for (queue, head_end) in head_ends {
+            let after = cursors.remove(&queue).unwrap_or(head_end);
+            if let Some(end) = self.start_page(queue, Some(after), SCAN_PAGE).await {
+                self.cursors.insert(queue, end);
+            }
+        }
+    }
+
+    /// Starts those due events of one page that get a slot. Returns the page's end if more events may follow.
+    async fn start_page(&mut self, queue: u64, after: Option<Position>, events_max: u64) -> Option<Position> {
+        let deadline = self.functions.deadline(LOOK_MAX);
+        let page = self.functions.queue.due(queue, after, events_max, deadline).await;
+        let (events, end) = page.inspect_err(|refusal| tracing::debug!(queue, %refusal, "cannot read a queue")).ok()?;
+        for queued in events {
+            let id = queued.id();
+            if !self.slots.take(&id, &queued.function) {
+                continue;
+            }
+            self.functions.metrics.events_in_flight.inc();
+            let (functions, finished) = (self.functions.clone(), self.finished.clone());
+            let work = async move {
+                functions.work(queued).await;
+                finished.lock().push(id);
+                functions.metrics.events_in_flight.dec();
+                functions.wake.notify_one();
+            };
+            self.functions.environment.tasks.spawn("function event", Box::pin(work));
+        }
+        end
+    }
+}
 
 impl Functions {
     /// Accepts an event for a function. The event is durable when this returns.
@@ -35,7 +121,7 @@ impl Functions {
         event: Event,
         deadline: Deadline,
     ) -> Result<(), LambdaError> {
-        let queued = Queued::new(&function.name, qualifier, event, self.environment.clock.wall_ms());
+        let queued = Queued::new(function, qualifier, event, self.environment.clock.wall_ms());
         self.queue.accept(queued, deadline).await?;
         self.metrics.events_accepted.inc();
         self.wake.notify_one();
@@ -44,108 +130,106 @@ impl Functions {
 
     /// Runs for as long as the node does.
     pub(crate) async fn work_on_events(self: Arc<Functions>) {
-        let working = Working::default();
+        let mut dispatcher = Dispatcher {
+            functions: self.clone(),
+            slots: Slots::new(self.settings.events_max),
+            finished: Arc::default(),
+            cursors: BTreeMap::new(),
+            next_scan: Duration::ZERO,
+            polls: 0,
+        };
         loop {
             let look_every = self.settings.events_look_every;
             self.environment.timeout(look_every, self.wake.notified()).await;
-            if let Err(refusal) = self.begin_due(&working).await {
-                tracing::debug!(%refusal, "events are not found at the moment");
+            dispatcher.poll().await;
+        }
+    }
+
+    /// Makes one attempt with an event, and then removes it from the queue or postpones it. If that keeps failing, the
+    /// event stays in the queue and is found again.
+    async fn work(&self, mut queued: Queued) {
+        let mut next = self.attempt(&mut queued).await.unwrap_or_else(|error| {
+            tracing::debug!(function = %queued.function, %error, "an event is postponed");
+            let wait = self.settings.backoff(queued.throttles);
+            Next::Postpone(Box::new(queued.after_throttle(self.environment.clock.wall_ms(), wait)))
+        });
+        for failures in 0..STORE_ATTEMPTS {
+            let Err(error) = self.update_queue(&queued, &mut next).await else { return };
+            tracing::warn!(function = %queued.function, request = %queued.event.request_id, %error,
+                "cannot store the outcome of an event; it may run again");
+            self.environment.sleep(self.settings.backoff(failures)).await;
+            if !self.queue.leads(queued.queue) {
+                return;
             }
         }
     }
 
-    async fn begin_due(self: &Arc<Functions>, working: &Working) -> Result<(), Refusal> {
-        if working.lock().len() >= self.settings.events_max {
-            return Ok(());
+    /// Calls the function, or sends a queued message to its destination. An error is temporary, and does not count as
+    /// a failure of the function.
+    async fn attempt(&self, queued: &mut Queued) -> Result<Next, LambdaError> {
+        if !self.queue.load_payload(queued, self.deadline(STEP_MAX)).await? {
+            tracing::debug!(request = %queued.event.request_id, "removing a copy of a finished event");
+            return Ok(Next::Finish(Vec::new()));
         }
-        let is_known = |id: &(u64, String)| working.lock().contains(id);
-        let now_ms = self.environment.clock.wall_ms();
-        for queued in self.queue.due(&is_known, now_ms, self.deadline(LOOK_MAX)).await? {
-            let id = queued.id();
-            {
-                let mut working = working.lock();
-                if working.len() >= self.settings.events_max || !working.insert(id.clone()) {
-                    continue;
-                }
-            }
-            self.metrics.events_in_flight.inc();
-            let (functions, working) = (self.clone(), working.clone());
-            let work = async move {
-                functions.work(queued).await;
-                working.lock().remove(&id);
-                functions.metrics.events_in_flight.dec();
-                functions.wake.notify_one();
-            };
-            self.environment.tasks.spawn("function event", Box::pin(work));
+        let queued = &*queued;
+        let destinations = Destinations { functions: self, owner: self.owner()? };
+        if queued.delivery.is_some() {
+            destinations.deliver(queued).await?;
+            return Ok(Next::Finish(Vec::new()));
         }
-        Ok(())
-    }
-
-    /// Calls the function with an event, and then removes the event from the queue or postpones it. If that fails, the event stays in the
-    /// queue and is found again.
-    async fn work(&self, queued: Queued) {
-        let settled = match self.try_event(&queued).await {
-            Some((function, fate)) => self.settle(&queued, &function, fate).await,
-            // Without the function there are no destinations.
-            None => self.queue.finish(&queued, self.deadline(SETTLE_MAX)).await.map_err(LambdaError::from),
+        let Some(function) = self.function_of(queued).await? else {
+            destinations.report_discard(queued, "FunctionDeleted", false);
+            return Ok(Next::Finish(Vec::new()));
         };
-        if let Err(error) = settled {
-            tracing::debug!(function = %queued.function, %error, "an event is not settled yet");
-            // The event counts as worked on until this returns. So the wait delays the next try.
-            self.environment.sleep(self.settings.throttle_waits[0]).await;
-        }
+        let Some(fate) = self.try_event(queued, &function).await? else {
+            let wait = self.settings.retry_waits[usize::from(queued.failures > 0)];
+            return Ok(Next::Postpone(Box::new(queued.after_failure(self.environment.clock.wall_ms(), wait))));
+        };
+        Ok(Next::Finish(destinations.notify(EventOutcome { queued, function: &function, fate: &fate }).await))
     }
 
-    /// Calls the function once; `None` if it is deleted.
-    async fn try_event(&self, queued: &Queued) -> Option<(Arc<Function>, Fate)> {
-        let reference = reference(&queued.function, queued.qualifier.as_deref())?;
-        let function = match self.known(&reference, self.deadline(SETTLE_MAX)).await {
+    /// The function that accepted the event; `None` if it, or the event's version or alias, is deleted.
+    async fn function_of(&self, queued: &Queued) -> Result<Option<Arc<Function>>, LambdaError> {
+        let Some(reference) = reference(&queued.function, queued.qualifier.as_deref()) else { return Ok(None) };
+        let function = match self.known(&reference, self.deadline(STEP_MAX)).await {
             Ok(function) => function,
-            Err(error) => {
-                tracing::info!(function = %queued.function, %error, "an event has no function any more");
-                self.metrics.events_dropped.inc();
-                return None;
-            }
+            Err(LambdaError::Refused(_)) => return Ok(None),
+            Err(error) => return Err(error),
         };
-        let settings = event_settings(&function, queued.qualifier.as_deref());
+        match queued.function_id {
+            Some(id) if id < function.id => Ok(None),
+            // Ids only grow, so this node's catalog is behind.
+            Some(id) if id > function.id => Err(LambdaError::internal()),
+            _ => Ok(Some(function)),
+        }
+    }
+
+    /// Calls the function once; `None` if it failed and has retries left.
+    async fn try_event(&self, queued: &Queued, function: &Arc<Function>) -> Result<Option<Fate>, LambdaError> {
+        let settings = event_settings(function, queued.qualifier.as_deref());
         let age_ms = self.environment.clock.wall_ms().saturating_sub(queued.accepted_ms);
         if age_ms > u64::from(settings.age_s_max.unwrap_or(AGE_S_MAX)) * 1_000 {
-            return Some((function, Fate::TooOld));
+            return Ok(Some(Fate::TooOld));
         }
-        let ran = self.run(function.clone(), queued.qualifier.clone(), queued.event.clone()).await;
-        let fate = match ran {
-            Ok(ran) if matches!(ran.invoked.outcome, Outcome::Answered { .. }) => Fate::Answered(ran),
-            Ok(ran) if queued.failures >= u64::from(settings.retries_max.unwrap_or(RETRIES_MAX)) => Fate::Failed(ran),
-            Ok(_) => Fate::Again,
-            Err(LambdaError::RecursiveInvocation(_)) => Fate::Looped,
-            Err(error) => Fate::NotTried(error),
-        };
-        Some((function, fate))
+        let is_last = queued.failures >= u64::from(settings.retries_max.unwrap_or(RETRIES_MAX));
+        match self.run(function.clone(), queued.qualifier.clone(), queued.event.clone()).await {
+            Ok(ran) if matches!(ran.invoked.outcome, Outcome::Answered { .. }) => Ok(Some(Fate::Answered(ran))),
+            Ok(ran) => Ok(is_last.then_some(Fate::Failed(ran))),
+            Err(LambdaError::RecursiveInvocation(_)) => Ok(Some(Fate::Looped)),
+            Err(error) => Err(error),
+        }
     }
 
-    async fn settle(&self, queued: &Queued, function: &Arc<Function>, fate: Fate) -> Result<(), LambdaError> {
-        let deadline = self.deadline(SETTLE_MAX);
-        let after = |wait: Duration| {
-            let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-            self.environment.clock.wall_ms().saturating_add(wait_ms)
-        };
-        match &fate {
-            Fate::Again => {
-                let wait = self.settings.retry_waits[usize::from(queued.failures > 0)];
-                let later = queued.after_failure();
-                self.queue.postpone_as(queued, &later, after(wait), deadline).await?;
-            }
-            Fate::NotTried(error) => {
-                tracing::debug!(function = %queued.function, %error, "an event could not be tried");
-                let [least, most] = self.settings.throttle_waits;
-                let doubled = 2_u32.saturating_pow(u32::try_from(queued.throttles.min(16)).unwrap_or(16));
-                let wait = least.saturating_mul(doubled).min(most);
-                let later = queued.after_throttle();
-                self.queue.postpone_as(queued, &later, after(wait), deadline).await?;
-            }
-            Fate::Answered(_) | Fate::Failed(_) | Fate::TooOld | Fate::Looped => {
-                // Removed from the queue only after the destinations have the outcome.
-                self.tell(EventOutcome { queued, function, fate: &fate }, deadline).await?;
+    /// Safe to repeat after an error: messages that were stored are taken out of `next`.
+    async fn update_queue(&self, queued: &Queued, next: &mut Next) -> Result<(), LambdaError> {
+        let deadline = self.deadline(STEP_MAX);
+        match next {
+            Next::Postpone(later) => self.queue.postpone(queued, later, deadline).await?,
+            Next::Finish(messages) => {
+                while let Some(message) = messages.last().cloned() {
+                    self.queue.accept(message, deadline).await?;
+                    messages.pop();
+                }
                 self.queue.finish(queued, deadline).await?;
             }
         }
@@ -156,9 +240,4 @@ impl Functions {
 /// The settings for events of a qualifier.
 pub(crate) fn event_settings(function: &Function, qualifier: Option<&str>) -> EventInvokeConfig {
     function.event_invoke_configs.get(qualifier.unwrap_or(LATEST)).cloned().unwrap_or_default()
-}
-
-/// The version that worked on an event.
-pub(crate) fn version_of(ran: Option<&Ran>) -> &str {
-    ran.map_or(LATEST, |ran| &ran.version)
 }

@@ -1,6 +1,13 @@
 //! The functions of a cluster, as one node serves them.
 
-use crate::{code::StoredCode, concurrency::Concurrency, metrics::Metrics, queue::EventQueue, settings::Settings};
+use crate::{
+    catalog_lease::{CatalogLease, no_leader},
+    code::StoredCode,
+    concurrency::Concurrency,
+    metrics::Metrics,
+    queue::EventQueue,
+    settings::Settings,
+};
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use stator_api::arn::Owner;
@@ -68,6 +75,7 @@ pub struct Functions {
     pub(crate) environment: Environment,
     pub(crate) door: Arc<dyn Door>,
     pub(crate) tables: Arc<dyn Tables>,
+    pub(crate) lease: CatalogLease,
     pub(crate) runner: Arc<dyn Runs>,
     pub(crate) code: StoredCode,
     pub(crate) queue: EventQueue,
@@ -108,6 +116,7 @@ impl Functions {
         Arc::new_cyclic(|me| Functions {
             queue: EventQueue { items: code.items.clone(), environment: environment.clone() },
             code,
+            lease: CatalogLease::new(tables.clone(), environment.clone()),
             concurrency: Concurrency::default(),
             metrics: Metrics::new(registry),
             wake: Notify::new(),
@@ -145,7 +154,8 @@ impl Functions {
         Deadline(self.environment.clock.elapsed() + time)
     }
 
-    /// The function that a request names, as this node knows it. Asks the catalog's leader before it says that there is none.
+    /// The function that a request names, with all acknowledged changes. The error is `Refused` only if the catalog's
+    /// leader confirms that there is none.
     pub(crate) async fn known(
         &self,
         reference: &FunctionReference,
@@ -154,10 +164,11 @@ impl Functions {
         let has = |function: &&Arc<Function>| {
             reference.qualifier.as_deref().is_none_or(|qualifier| function.resolve_qualifier(qualifier).is_some())
         };
-        if let Some(function) = self.tables.catalog().functions().get(&reference.name).filter(has) {
+        let catalog = self.lease.catalog(deadline).await?;
+        if let Some(function) = catalog.functions().get(&reference.name).filter(has) {
             return Ok(function.clone());
         }
-        let newest = self.tables.newest(deadline).await;
+        let newest = self.tables.fresh(deadline).await.ok_or_else(no_leader)?;
         let found = newest.functions().get(&reference.name).filter(has).cloned();
         found.ok_or_else(|| LambdaError::no_such_function(&reference.name, reference.qualifier.as_deref()))
     }

@@ -8,6 +8,7 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+mod catalog_lease;
 mod code;
 mod concurrency;
 mod control;
@@ -22,6 +23,7 @@ mod mappings;
 mod metrics;
 mod queue;
 mod settings;
+mod slots;
 mod system_items;
 
 pub use code::{CODE_PATH, StoredCode};

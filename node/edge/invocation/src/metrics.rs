@@ -18,7 +18,11 @@ pub(crate) struct Metrics {
     loops: Family<FunctionLabel, Counter>,
     pub events_in_flight: Gauge,
     pub events_accepted: Counter,
+    pub events_discarded: Counter,
     pub events_dropped: Counter,
+    pub delivery_retries: Counter,
+    pub delivery_failures: Counter,
+    pub records_truncated: Counter,
 }
 
 impl Metrics {
@@ -33,8 +37,15 @@ impl Metrics {
                 .metric("loops_stopped", "Invocations refused as so many functions in a row had led to them"),
             events_in_flight: registry.metric("events_in_flight", "Accepted events that this node works on"),
             events_accepted: registry.metric("events_accepted", "Events that were accepted"),
+            events_discarded: registry
+                .metric("events_discarded", "Accepted events that ended without a successful call"),
             events_dropped: registry
                 .metric("events_dropped", "Accepted events that were given up without a destination to tell"),
+            delivery_retries: registry
+                .metric("delivery_retries", "Messages for destinations that have to be sent again"),
+            delivery_failures: registry.metric("delivery_failures", "Messages for destinations that were given up"),
+            records_truncated: registry
+                .metric("records_truncated", "Invocation records that lack a payload because of its size"),
         }
     }
 

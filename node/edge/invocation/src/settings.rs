@@ -11,7 +11,7 @@ pub struct Settings {
     pub retry_waits: [Duration; 2],
     /// How long an event waits if its function could not be called, at first and at most. Default: 1 second and 5 minutes.
     pub throttle_waits: [Duration; 2],
-    /// Most events that a node works on at once. Default 64.
+    /// Most events that a node works on at once; one function gets at most half. Default 64.
     pub events_max: usize,
     /// How often a node looks for events that are due. Default 200 ms.
     pub events_look_every: Duration,
@@ -30,6 +30,14 @@ pub struct Settings {
     pub log_bytes_max: usize,
     /// Clients reach this node by HTTPS. Default: no.
     pub is_tls: bool,
+}
+
+impl Settings {
+    /// The wait after a temporary error that follows `earlier` others in a row.
+    pub(crate) fn backoff(&self, earlier: u64) -> Duration {
+        let [least, most] = self.throttle_waits;
+        least.saturating_mul(1_u32 << earlier.min(16)).min(most)
+    }
 }
 
 impl Default for Settings {

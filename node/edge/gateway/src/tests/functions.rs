@@ -31,7 +31,7 @@ const ROLE: &str = "arn:aws:iam::000000000000:role/any";
 /// A runtime for which the tests' machine has no sandbox.
 const UNSAFE: &str = "nodejs18.x";
 
-/// Answers with the event, or fails if that asks for it. `"never"`: it cannot be run.
+/// Answers with the event, or fails if that asks for it. `"never"`: it cannot be run. `"hang"`: it never answers.
 #[derive(Default)]
 struct Echo {
     runs: AtomicUsize,
@@ -43,7 +43,8 @@ impl Runs for Echo {
         let payload = invocation.payload;
         let outcome = match &payload[..] {
             b"\"never\"" => return Box::pin(async { Err(RunError::NoRoom) }),
-            b"\"fail\"" => {
+            b"\"hang\"" => return Box::pin(std::future::pending()),
+            text if text == b"\"fail\"" || text.starts_with(b"[\"fail\"") => {
                 let payload = Bytes::from_static(b"{\"errorType\":\"Any\"}");
                 Outcome::Failed { kind: FailureKind::Unhandled, payload }
             }
@@ -67,6 +68,7 @@ impl Runs for Echo {
 pub struct Node {
     pub edge: Edge,
     pub client: Client,
+    pub registry: Registry,
     echo: Arc<Echo>,
     tasks: Vec<stator_environment::Task>,
 }
@@ -94,11 +96,17 @@ impl Node {
                 ..Settings::default()
             },
         };
-        let functions = Functions::new(parts, &mut Registry::default());
+        let mut registry = Registry::default();
+        let functions = Functions::new(parts, &mut registry);
         let tasks = functions.begin();
         let edge = Edge::serve(world, Some(functions), open(), Port::Clients(None)).await;
         let client = Client::connect(&edge).await;
-        Node { edge, client, echo, tasks }
+        Node { edge, client, registry, echo, tasks }
+    }
+
+    /// How many calls have reached a function.
+    pub fn runs(&self) -> usize {
+        self.echo.runs.load(Ordering::Relaxed)
     }
 
     pub async fn send(&mut self, method: &str, path: &str, body: impl Into<Bytes>) -> Reply {
@@ -119,7 +127,7 @@ impl Node {
         self.send("POST", FUNCTIONS, body.to_string()).await
     }
 
-    async fn event(&mut self, name: &str, payload: &'static str) -> String {
+    pub async fn event(&mut self, name: &str, payload: impl Into<Bytes>) -> String {
         let mut request = request("POST", &format!("{FUNCTIONS}/{name}/invocations"), payload);
         set(&mut request, "x-amz-invocation-type", "Event");
         let reply = self.client.send(request).await;
@@ -128,7 +136,7 @@ impl Node {
     }
 
     /// A table that takes records, and its ARN.
-    async fn records(&mut self) -> String {
+    pub async fn records(&mut self) -> String {
         let reply = self
             .client
             .ok(
@@ -145,7 +153,7 @@ impl Node {
     }
 
     /// Waits for the record of a request.
-    async fn record(&mut self, request: &str) -> Json {
+    pub async fn record(&mut self, request: &str) -> Json {
         let key = json!({ "TableName": "records", "Key": { "id": { "S": request } } });
         soon(async {
             loop {
@@ -297,7 +305,7 @@ async fn large_bodies_are_for_code_only() {
     assert_eq!(reply.header("x-amzn-errortype"), "InvalidRequestContentException", "it was read whole");
 }
 
-fn in_a_while() -> Deadline {
+pub fn in_a_while() -> Deadline {
     Deadline(Environment::system().clock.elapsed() + Duration::from_secs(20))
 }
 
