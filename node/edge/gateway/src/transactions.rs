@@ -18,6 +18,10 @@ use stator_partition::{
     transactions::{PlacedGet, PlacedWrite, RequestToken, TRANSACTION_BYTES_MAX},
 };
 use stator_transactions::Transacted;
+use std::time::Duration;
+
+/// How long the reply to a repeated transaction waits for the read that measures its capacity.
+const CAPACITY_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reads items as of one moment, within the memory for replies.
 async fn read(handler: &OperationHandler<'_>, gets: Vec<PlacedGet>) -> Result<Vec<Got>, Refusal> {
@@ -46,7 +50,7 @@ impl OperationHandler<'_> {
             (writes, request) = input.writes(&tables)?;
             done = self.write(&writes, request).await;
         }
-        let outcome = self.write_outcome(done?, input.reads_of_repeat(&writes)).await?;
+        let outcome = self.write_outcome(done?, input.reads_of_repeat(&writes)).await;
         Ok((tables, outcome))
     }
 
@@ -57,13 +61,18 @@ impl OperationHandler<'_> {
         self.gateway.coordinator.write(writes, request, self.deadline).await
     }
 
-    /// The outcome of a transaction of writes. A repeated one writes nothing, and reads the items for the reply's `ConsumedCapacity`.
-    async fn write_outcome(&self, done: Transacted, reads_of_repeat: Vec<PlacedGet>) -> Result<Outcome, ApiError> {
-        let coordinator = &self.gateway.coordinator;
-        Ok(match done {
+    /// The outcome of a committed transaction. A repeat writes nothing, and reads the items for `ConsumedCapacity`.
+    /// A failed read must not fail the request, so each item is then reported at the minimum cost.
+    async fn write_outcome(&self, done: Transacted, reads_of_repeat: Vec<PlacedGet>) -> Outcome {
+        match done {
             Transacted::Written(written) => Outcome::Written(written),
-            Transacted::Repeated => Outcome::Repeated(coordinator.get(reads_of_repeat, self.deadline).await?),
-        })
+            Transacted::Repeated => {
+                let count = reads_of_repeat.len();
+                let deadline = self.deadline.min(self.gateway.deadline_in(CAPACITY_READ_TIMEOUT));
+                let got = self.gateway.coordinator.get(reads_of_repeat, deadline).await;
+                Outcome::Repeated(got.unwrap_or_else(|_| vec![Got::default(); count]))
+            }
+        }
     }
 
     pub(crate) async fn execute_transaction(&mut self) -> Result<(), ApiError> {
@@ -91,7 +100,7 @@ impl OperationHandler<'_> {
                 }
                 let done = self.write(&writes, request).await;
                 let done = done.map_err(|refusal| input.refusal(refusal))?;
-                let outcome = self.write_outcome(done, input.reads_of_repeat(&writes)).await?;
+                let outcome = self.write_outcome(done, input.reads_of_repeat(&writes)).await;
                 input.render_written(tables, &outcome, &mut self.out);
                 Ok(())
             }

@@ -279,6 +279,8 @@ impl Coordinator {
             Ok(Reply::Decided(Decision::Aborted)) => return Err(Refusal::Cancelled(transaction.conflict()).into()),
             Err(Refusal::Cancelled(reasons)) => return Err(of_home(reasons).into()),
             Err(Refusal::Throttled(throttled)) => return Err(of_home(home.throttled(&throttled)).into()),
+            // Not a cancellation, because the home may not have looked the token up: see `unchecked_token`.
+            Err(Refusal::Overloaded) if transaction.request.is_some() => return Err(Refusal::Overloaded.into()),
             Err(Refusal::Overloaded) => {
                 return Err(of_home(vec![Some(CancellationReason::Throttled); home.items.len()]).into());
             }
@@ -383,6 +385,11 @@ fn judge(transaction: &Transaction, outcomes: Vec<Result<Reply, Refusal>>) -> Re
         };
         reasons.push((part.at.clone(), of_part));
     }
+    if transaction.request.is_some()
+        && let Some(refusal) = outcomes.first().and_then(unchecked_token)
+    {
+        return Err(Stop::Refused(refusal));
+    }
     let is_cancelled = reasons.iter().any(|(_, of_part)| of_part.iter().any(Option::is_some));
     match refused {
         // An error of the whole request comes before reasons for single items, and those before a participant that did not answer.
@@ -391,6 +398,17 @@ fn judge(transaction: &Transaction, outcomes: Vec<Result<Reply, Refusal>>) -> Re
         _ => {}
     }
     Ok(all_prepared(&transaction.parts, &outcomes))
+}
+
+/// The error for a request whose home may not have looked its token up. An earlier request with the token may have
+/// committed, and so caused the other participants' refusals. After a cancellation the client would start over with a
+/// new token, whereas SDKs retry these errors with the same one.
+fn unchecked_token(of_home: &Result<Reply, Refusal>) -> Option<Refusal> {
+    match of_home {
+        Ok(_) | Err(Refusal::Cancelled(_) | Refusal::Throttled(_)) => None,
+        Err(Refusal::Overloaded) => Some(Refusal::Overloaded),
+        Err(refusal) => Some(graver(None, refusal.clone())),
+    }
 }
 
 fn all_prepared(parts: &[Part<TransactionWrite>], outcomes: &[Result<Reply, Refusal>]) -> AllPrepared {

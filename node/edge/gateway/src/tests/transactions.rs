@@ -106,6 +106,24 @@ async fn a_request_token_counts_once() {
 }
 
 #[tokio::test]
+async fn repeat_succeeds_when_its_items_cannot_be_read_for_consumed_capacity() {
+    let (_edge, mut client) = begin().await;
+    // Together the items exceed the 4 MB that a transaction may read.
+    let artists: Vec<String> = (0..11).map(|number| format!("artist {number}")).collect();
+    for artist in &artists {
+        let mut item = song(artist);
+        item["lyrics"] = json!({"S": "x".repeat(390_000)});
+        client.ok("PutItem", json!({"TableName": "music", "Item": item})).await;
+    }
+    let mut request = items(&artists.iter().map(|artist| add(artist)).collect::<Vec<_>>());
+    request["ClientRequestToken"] = json!("token");
+    request["ReturnConsumedCapacity"] = json!("TOTAL");
+    client.ok("TransactWriteItems", request.clone()).await;
+    let repeated = client.ok("TransactWriteItems", request).await;
+    assert_eq!(repeated["ConsumedCapacity"][0]["ReadCapacityUnits"], 22.0);
+}
+
+#[tokio::test]
 async fn what_a_transaction_costs_is_told() {
     let (_edge, mut client) = begin().await;
     let mut request = items(&[put("a", 1), check("b", "attribute_not_exists(plays)")]);

@@ -204,3 +204,17 @@ async fn a_repeated_request_drops_its_own_intents_and_finishes_the_first_transac
         assert_eq!(hindered.write(&writes, request()).await, (Err(Refusal::TransactionInProgress), story));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn request_with_token_is_not_cancelled_unless_the_home_has_looked_the_token_up() {
+    for (of_home, expected) in [
+        (Refusal::DeadlinePassed, unavailable()),
+        (Refusal::Overloaded, Refusal::Overloaded),
+        (cancelled("x", Conflict), cancelled("xx", Conflict)),
+    ] {
+        let partitions = Partitions::new().refuses("prepare b", cancelled("x", Conflict)).refuses("prepare a", of_home);
+        assert_eq!(partitions.write(&deletes("ab"), request()).await.0, Err(expected));
+    }
+    let partitions = Partitions::new().refuses("decide a", Refusal::Overloaded);
+    assert_eq!(partitions.write(&deletes("ab"), request()).await.0, Err(Refusal::Overloaded));
+}
