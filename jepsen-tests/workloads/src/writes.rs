@@ -31,13 +31,10 @@ pub(crate) fn of(event: &Event) -> Vec<(TransactItem, Fate)> {
         Some(Answer::Written(_)) => Fate::Done,
         Some(Answer::ConditionFailed) => Fate::ConditionFailed,
         Some(Answer::UnfitItem) => Fate::Unfit,
-        // Unprocessed is also what failed inside, as at AWS: that may have had its effect.
         Some(Answer::Batch { unprocessed, .. }) if unprocessed.iter().any(|left| key_of(left) == key(write)) => {
-            Fate::Unknown
+            Fate::Refused
         }
         Some(Answer::Batch { .. }) => Fate::Done,
-        // Some writes of a batch may be done before its table goes.
-        Some(Answer::NoSuchTable) if matches!(event.operation, Operation::BatchWrite { .. }) => Fate::Unknown,
         Some(Answer::Cancelled(codes)) => match codes.get(place).map(String::as_str) {
             Some("ConditionalCheckFailed" | "DuplicateItem") => Fate::ConditionFailed,
             Some("ValidationError") => Fate::Unfit,

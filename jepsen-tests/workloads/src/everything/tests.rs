@@ -176,6 +176,7 @@ fn a_batch_has_done_what_it_does_not_give_back() {
     judge(&[write(nothing()), get(batch(Vec::new(), vec![key_item(PLACE)]))], true);
     judge(&[write(nothing()), get(nothing())], false);
     judge(&[write(batch(Vec::new(), vec![stored()])), get(nothing())], true);
+    judge(&[write(batch(Vec::new(), vec![stored()])), get(batch(vec![stored()], Vec::new()))], false);
     judge(&[write(Answer::Conflict), get(batch(vec![stored()], Vec::new()))], false);
 }
 

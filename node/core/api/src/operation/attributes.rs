@@ -89,16 +89,10 @@ pub(super) fn typed_key_of_item(item: &Item, schema: &KeySchema) -> Result<Key, 
     Ok(Key { hash, range })
 }
 
-/// Refuses an item that an index of its table cannot hold.
+/// Refuses an item that an index of its table cannot hold. This is the partition's own check, so that a batch finds
+/// every invalid item before it writes any.
 pub(super) fn check_index_keys(item: &Item, table: &TableDescription) -> Result<(), ApiError> {
-    for index in &table.local_indexes {
-        check_range_size(&index_key(item, std::slice::from_ref(&index.range), &index.name)?)?;
-    }
-    for index in table.global_indexes.iter().filter(|index| index.is_fed()) {
-        check_hash_size(&index_key(item, &index.hash, &index.name)?)?;
-        check_range_size(&index_key(item, &index.range, &index.name)?)?;
-    }
-    Ok(())
+    Ok(stator_partition::items::check_index_keys(table, item)?)
 }
 
 /// Refuses an item without the table's key, as a batch does: by its keys alone, before it looks at any item.
@@ -125,33 +119,6 @@ fn key_part_of_item(item: &Item, attribute: &KeyAttribute) -> Result<KeyPart, Ap
             value.type_name()
         ))
     })
-}
-
-/// The parts of an index's hash or sort key that the item has.
-fn index_key(item: &Item, attributes: &[KeyAttribute], index_name: &str) -> Result<Vec<KeyPart>, ApiError> {
-    let has = attributes.iter().filter_map(|attribute| Some((attribute, item.get(&attribute.name)?)));
-    has.map(|(attribute, value)| index_key_part(value, attribute, index_name)).collect()
-}
-
-fn index_key_part(value: &Value, attribute: &KeyAttribute, index_name: &str) -> Result<KeyPart, ApiError> {
-    let KeyAttribute { name, key_type } = attribute;
-    let Some(part) = typed(value, attribute) else {
-        return Err(ApiError::Validation(format!(
-            "One or more parameter values were invalid: Type mismatch for Index Key {name} Expected: {} Actual: {} \
-             IndexName: {index_name}",
-            key_type.name(),
-            value.type_name()
-        )));
-    };
-    if part.is_empty() {
-        return Err(ApiError::Validation(format!(
-            "One or more parameter values are not valid. A value specified for a secondary index key is not supported. \
-             The AttributeValue for a key attribute cannot contain an empty {} value. IndexName: {index_name}, \
-             IndexKey: {name}",
-            kind_of_empty(&part)
-        )));
-    }
-    Ok(part)
 }
 
 /// The key that a `Key` member holds: the key attributes and nothing else.

@@ -182,10 +182,15 @@ impl BatchWriteItem {
         self.tables.iter().zip(answers).filter_map(of_table).collect()
     }
 
+    /// Groups the outcomes by table. A write is unprocessed only if it certainly had no effect.
+    ///
+    /// # Errors
+    /// A server error (5xx) if the outcome of any write is unknown. Any other error only if nothing was written: while
+    /// other writes succeed, a refused one is unprocessed, and the client gets its error when it retries it.
     pub(super) fn sort(&self, outcomes: Vec<Result<Reply, Refusal>>) -> Result<Answers, ApiError> {
         let mut outcomes = outcomes.into_iter();
         let mut sorted = Vec::with_capacity(self.tables.len());
-        let mut refused = None;
+        let mut refused: Option<ApiError> = None;
         for writes in &self.tables {
             let mut answers = Vec::with_capacity(writes.requests.len());
             for _ in &writes.requests {
@@ -194,11 +199,11 @@ impl BatchWriteItem {
                     Some(Ok(_)) => return Err(unexpected_reply()),
                     Some(Err(refusal)) => {
                         let error = ApiError::from(refusal);
-                        if !error.is_unprocessed() {
+                        if matches!(error, ApiError::Internal(_) | ApiError::Unavailable(_)) {
                             return Err(error);
                         }
-                        // An error that says "nothing was done" must not stand for a write that may have had its effect.
-                        if refused.is_none() || matches!(error, ApiError::Internal(_) | ApiError::Unavailable(_)) {
+                        // Prefer an error that a retry cannot fix.
+                        if refused.as_ref().is_none_or(|first| first.is_unprocessed() && !error.is_unprocessed()) {
                             refused = Some(error);
                         }
                         None

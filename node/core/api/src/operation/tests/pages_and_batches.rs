@@ -1,8 +1,13 @@
 //! What Query, Scan and the batches refuse, in DynamoDB's words.
 
 use super::{invalid, refused, taken};
-use crate::{ApiError, operation::BatchWriteItem};
-use stator_partition::Refusal;
+use crate::{
+    ApiError,
+    fuzz::searched_table,
+    operation::{BatchWriteItem, Tables},
+};
+use stator_partition::{Refusal, Reply, items::Written};
+use std::sync::Arc;
 
 fn query(rest: &str) -> String {
     format!(
@@ -155,6 +160,30 @@ fn a_batch_that_may_have_written_is_not_told_that_nothing_was_done() {
     for order in [[Refusal::Overloaded, Refusal::DeadlinePassed], [Refusal::DeadlinePassed, Refusal::Overloaded]] {
         assert!(matches!(batch.sort(order.map(Err).into()), Err(ApiError::Internal(_))));
     }
+}
+
+#[test]
+fn batch_write_is_unprocessed_or_refused_only_if_it_had_no_effect() {
+    let delete = |song| format!(r#"{{"DeleteRequest":{{"Key":{{"song":{{"S":"{song}"}}}}}}}}"#);
+    let body = format!(r#"{{"RequestItems":{{"music":[{},{}]}}}}"#, delete("a"), delete("b"));
+    let batch = BatchWriteItem::parse(body.as_bytes()).expect("it is valid");
+    let written = || Ok(Reply::Written(Written::default()));
+    for refusal in [Refusal::CollectionFull, Refusal::NoSuchTable, Refusal::Invalid("why".to_owned())] {
+        let refused = || Err(refusal.clone());
+        assert_eq!(batch.sort(vec![refused(), written()]), Ok(vec![vec![None, Some(Written::default())]]));
+        assert_eq!(batch.sort(vec![Err(Refusal::Overloaded), refused()]), Err(ApiError::from(refusal.clone())));
+        assert!(matches!(batch.sort(vec![refused(), Err(Refusal::DeadlinePassed)]), Err(ApiError::Internal(_))));
+    }
+    assert!(matches!(batch.sort(vec![written(), Err(Refusal::DeadlinePassed)]), Err(ApiError::Internal(_))));
+}
+
+#[test]
+fn batch_write_with_a_vector_of_the_wrong_size_sends_nothing() {
+    let item = r#"{"artist":{"S":"a"},"track":{"N":"1"},"sound":{"L":[{"N":"1"}]}}"#;
+    let body = format!(r#"{{"RequestItems":{{"music":[{{"PutRequest":{{"Item":{item}}}}}]}}}}"#);
+    let batch = BatchWriteItem::parse(body.as_bytes()).expect("it is valid without its table");
+    let tables: Tables = [("music".to_owned(), Arc::new(searched_table()))].into_iter().collect();
+    assert!(matches!(batch.commands(&tables), Err(ApiError::Validation(text)) if text.contains("Invalid size")));
 }
 
 #[test]
