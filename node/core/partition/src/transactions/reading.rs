@@ -20,10 +20,16 @@ impl Reading<'_> {
         }
     }
 
-    /// Whether any intent is applied or in flight. One whose removal is in flight still counts.
-    pub(crate) fn has_intents(&self) -> bool {
-        self.state().parts.transactions.has_intents()
-            || self.in_flight().transactions.intents().any(|(_, (intent, _))| intent.is_some())
+    /// Whether any intent is left after the commands before this one.
+    pub(crate) fn has_intents(&mut self) -> bool {
+        let in_flight = &self.in_flight().transactions;
+        let mut is_any_in_flight = false;
+        for (_, (intent, entry)) in in_flight.intents() {
+            self.saw(*entry);
+            is_any_in_flight |= intent.is_some();
+        }
+        let mut applied = self.state().parts.transactions.intent_row_keys();
+        is_any_in_flight || applied.any(|row_key| in_flight.intent(row_key).is_none())
     }
 
     /// The item below an intent, if it is known without reading it.

@@ -90,6 +90,11 @@ impl Transactions {
         !self.open.intents.is_empty()
     }
 
+    /// The row keys of all intents.
+    pub(crate) fn intent_row_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.open.intents.keys()
+    }
+
     /// The row keys of a transaction's intents.
     pub fn intents_of(&self, transaction: TransactionId) -> impl Iterator<Item = &Bytes> {
         self.of_transaction.get(&transaction).into_iter().flatten()
@@ -325,11 +330,16 @@ impl Part for Transactions {
     }
 
     /// Who prepared for a commit elsewhere must still learn of it; no further one is decided once the table is gone.
+    ///
+    /// A stream outlives its table and must have all records of a transaction, so its table also waits for intents.
     fn check_close(reading: &mut Reading<'_>) -> Result<(), Refusal> {
-        match reading.has_commits() {
-            true => Err(Refusal::Unavailable("a transaction that was decided here is not finished".to_owned())),
-            false => Ok(()),
+        if reading.has_commits() {
+            return Err(Refusal::Unavailable("a transaction that was decided here is not finished".to_owned()));
         }
+        if reading.description().is_some_and(|table| table.stream().is_some()) && reading.has_intents() {
+            return Err(Refusal::Unavailable("a transaction that was prepared here is not finished".to_owned()));
+        }
+        Ok(())
     }
 
     /// Each intent goes with its item. Decisions and tokens are asked for by the token of a transaction's first item, which they do not

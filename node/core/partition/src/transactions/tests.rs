@@ -415,7 +415,7 @@ fn a_request_token_is_checked_with_the_decision() {
 
 #[test]
 fn a_table_goes_when_its_decisions_are_finished() {
-    let mut leader = Leader::of(table(false, true));
+    let mut leader = Leader::of(table(false, false));
     let timestamp = prepared(&mut leader, 1, &["put a=1"]);
     prepared(&mut leader, 2, &["put a=2"]);
     let decided = committed(leader.write(&commit(1, timestamp, None)));

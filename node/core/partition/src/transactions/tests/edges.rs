@@ -196,3 +196,16 @@ fn a_transactional_read_above_the_size_limit_is_refused_by_the_partition() {
     };
     assert_eq!([refusal(16), refusal(17)], [None, Some(Refusal::TransactionTooLarge)]);
 }
+
+#[test]
+fn close_waits_for_intents_if_the_table_has_a_stream() {
+    let mut leader = Leader::of(table(false, true));
+    leader.evaluate(&prepare(1, writes(&["put a=1"]), None));
+    for stage in ["in flight", "applied"] {
+        assert!(matches!(leader.write(&Close.into()), Err(Refusal::Unavailable(_))), "the intent is {stage}");
+    }
+    let timestamp = leader.replica.state.last_timestamp();
+    leader.write(&finish(1, Some(timestamp))).unwrap();
+    leader.write(&Close.into()).unwrap();
+    assert_eq!(crate::testing::features::records(&leader).len(), 1);
+}
