@@ -5,12 +5,16 @@
 //! follows the queueing delay: the round trip of a message minus the shortest round trip seen.
 
 use parking_lot::Mutex;
+use stator_environment::REGION_BODY_BYTES_MAX;
 use std::time::Duration;
 use tokio::sync::Notify;
 
 const WINDOW_BYTES_MIN: usize = 16 << 10;
 const WINDOW_BYTES_INITIAL: usize = 128 << 10;
 const WINDOW_BYTES_MAX: usize = 16 << 20;
+/// Most bytes of items in one message. A batch can have more than the link takes, as it may hold two items of the
+/// largest encoding beyond its limits. The rest of the message is for its header.
+const MESSAGE_BYTES_MAX: usize = REGION_BODY_BYTES_MAX / 4 * 3;
 /// The window grows while the queueing delay is below the first, and shrinks when it is above the second.
 const DELAY_LOW: Duration = Duration::from_secs(1);
 const DELAY_HIGH: Duration = Duration::from_secs(2);
@@ -64,7 +68,7 @@ impl SendWindow {
 
     fn try_acquire(&self, sizes: &[usize], has_waited: bool) -> Option<Permit<'_>> {
         let mut state = self.state.lock();
-        let (bytes_max, mut count, mut bytes) = (state.window_bytes / 2, 0, 0);
+        let (bytes_max, mut count, mut bytes) = (MESSAGE_BYTES_MAX.min(state.window_bytes / 2), 0, 0);
         while let Some(size) = sizes.get(count).filter(|size| count == 0 || bytes + **size <= bytes_max) {
             (count, bytes) = (count + 1, bytes + size);
         }
@@ -137,6 +141,14 @@ mod tests {
         let slow = settle(&window, Duration::from_millis(1), 64 << 10);
         assert!((32 << 10..=160 << 10).contains(&slow), "{slow}");
         assert_eq!(settle(&window, Duration::from_secs(3), 100 << 20), 1 << 20);
+    }
+
+    #[test]
+    fn message_fits_the_link_however_large_the_window_is() {
+        let window = SendWindow::default();
+        window.state.lock().window_bytes = WINDOW_BYTES_MAX;
+        let permit = acquire(&window, &[1_000_000, 1_600_000, 250_000, 1_600_000]);
+        assert_eq!(permit.count, 3);
     }
 
     #[test]

@@ -15,6 +15,14 @@ pub const HASH_KEY_BYTES_MAX: usize = 2048;
 /// Largest value of a sort key.
 pub const RANGE_KEY_BYTES_MAX: usize = 1024;
 
+/// The most bytes that [`item_encoding`](crate::row::item_encoding) takes for an item that counts `counted_bytes`.
+///
+/// The worst case is a list of `{"SS": [""]}`: each element counts one byte and takes four. The constant covers the
+/// number of attributes, and those with a name of one byte, which take up to six.
+pub const fn encoded_bytes_max(counted_bytes: usize) -> usize {
+    4 * counted_bytes + 512
+}
+
 /// What a list or map counts for before its elements, and then for each of them.
 const COLLECTION_BYTES: usize = 3;
 const ELEMENT_BYTES: usize = 1;

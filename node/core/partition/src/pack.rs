@@ -7,20 +7,28 @@ use crate::{
     effects::{Effects, Entry, EntryNumber},
     overlay::Overlay,
 };
-use stator_item::{Timestamp, size::ITEM_BYTES_MAX};
+use stator_item::{
+    Timestamp,
+    size::{ITEM_BYTES_MAX, encoded_bytes_max},
+};
 
 /// No command joins an entry that has reached this size.
 pub const ENTRY_BYTES_FULL: usize = 1024 * 1024;
 /// Above the greatest entry: one that was almost full when the largest effects joined it.
-pub const ENTRY_BYTES_MAX: usize = 12 * 1024 * 1024;
+/// Only the proposer checks it, so nodes may differ. With one append's other entries it must fit a message between
+/// nodes (24 MiB).
+pub const ENTRY_BYTES_MAX: usize = 20 * 1024 * 1024;
 
-/// The item, its copies in five local indexes, both images of the change record, and the remembered reply's attributes.
-const ITEM_COPIES_MAX: usize = 1 + 5 + 2 + 1;
-/// An encoding is less than twice what DynamoDB counts, row keys and all.
-const ENCODED_PER_COUNTED: usize = 2;
+/// The most bytes of encoded items in the effects of one command. The rest of an entry is for the commands before it,
+/// and for the keys and replies of up to 100 items.
+pub(crate) const COMMAND_BYTES_MAX: usize = ENTRY_BYTES_MAX - ENTRY_BYTES_FULL - 2 * 1024 * 1024;
+/// The most bytes of encoded items that a write of one item has in its effects: the item, its copies in five local
+/// indexes, and both images of the change record.
+pub(crate) const WRITE_BYTES_MAX: usize = (1 + 5 + 2) * encoded_bytes_max(ITEM_BYTES_MAX);
+
 const _: () = assert!(
-    ENTRY_BYTES_MAX >= ENTRY_BYTES_FULL + ITEM_COPIES_MAX * ENCODED_PER_COUNTED * ITEM_BYTES_MAX,
-    "the largest effects of one command must fit an entry that is not full"
+    WRITE_BYTES_MAX + encoded_bytes_max(ITEM_BYTES_MAX) <= COMMAND_BYTES_MAX,
+    "a write and the item in its remembered reply must fit an entry"
 );
 
 /// The entry being packed.

@@ -50,7 +50,16 @@ impl Loader {
         }
         let in_order = |(token, fills): (Token, Vec<_>)| async move {
             for (items, _) in fills {
-                self.fill(token, &Fill { items }).await?;
+                let fill = Fill { items };
+                match self.fill(token, &fill).await {
+                    // The items replace much larger ones, which happens if an import has duplicate keys.
+                    Err(ArchiveError::Partition(Refusal::TooLargeForOne)) => {
+                        for item in fill.items {
+                            self.fill(token, &Fill { items: vec![item] }).await?;
+                        }
+                    }
+                    outcome => outcome?,
+                }
             }
             Ok::<(), ArchiveError>(())
         };

@@ -21,11 +21,15 @@ use stator_catalog::TableDescription;
 use stator_item::Key;
 use stator_mutants::{Mutant, is};
 
-/// Most items of one command, and their bytes: with five local indexes and change records they fit an entry. One item may always come.
+/// Most items of one command, and their encoded bytes. One item may always come.
 pub const FILL_ITEMS_MAX: usize = 1_024;
 pub const FILL_BYTES_MAX: usize = 512 * 1024;
+/// Most bytes of the effects of several items. The command does not bound them, as they include replaced items.
+const EFFECTS_BYTES_MAX: usize = 8 << 20;
 
 /// Puts items, encoded as `stator_item::row` does, in their order. They are not checked again, and consume no capacity.
+///
+/// Refused with `TooLargeForOne` if the effects do not fit one entry. Those of a single item always do.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Fill {
     pub items: Vec<(Key, Bytes)>,
@@ -67,6 +71,7 @@ fn fill(turn: &Turn<'_>, reading: &mut Reading<'_>, fill: &Fill) -> Result<Outco
     }
     reading.check_change_log_room()?;
     let (mut effects, options) = (Effects::default(), &WriteOptions::default());
+    let mut effects_bytes = 0;
     for (key, item) in &fill.items {
         let table = reading.table_for(key.token())?;
         let row_key = item_row_key(table, key);
@@ -79,6 +84,10 @@ fn fill(turn: &Turn<'_>, reading: &mut Reading<'_>, fill: &Fill) -> Result<Outco
         let version = reading.version(turn.timestamp, replaced);
         let target = Target { table, key, row_key, replaced, version, options, is_accepted: true };
         let of_item = images.effects_of(target, reading)?.effects;
+        effects_bytes += of_item.bytes();
+        if effects_bytes > EFFECTS_BYTES_MAX && fill.items.len() > 1 {
+            return Err(Refusal::TooLargeForOne.into());
+        }
         reading.wrote(&of_item.rows);
         effects.items.push(of_item.into());
     }

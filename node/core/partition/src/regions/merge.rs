@@ -12,6 +12,7 @@ use crate::{
         write::{self, Images, Target, WriteError},
         written_rows,
     },
+    pack::{COMMAND_BYTES_MAX, WRITE_BYTES_MAX},
     reply::{Refusal, Reply},
     rows::ReadError,
 };
@@ -23,6 +24,8 @@ use stator_mutants::{Mutant, is};
 /// Most items of one command, and their bytes: others wait for it. One item may always come, however large.
 pub const MERGE_ITEMS_MAX: usize = 256;
 pub const MERGE_BYTES_MAX: usize = 1 << 20;
+
+const _: () = assert!(MERGE_BYTES_MAX + WRITE_BYTES_MAX <= COMMAND_BYTES_MAX, "a merge must fit an entry");
 
 /// Items as another region knows them. Nothing that they say is checked again, as it was accepted there.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -239,10 +239,12 @@ impl CancellationReason {
         }
     }
 
-    /// Bytes of the item that it shows.
+    /// Size of the item that it shows, as DynamoDB counts it, because [`TransactionWrite::outcome_bytes_max`] does.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            CancellationReason::ConditionFailed { old_item: Some(item) } => item.len(),
+            CancellationReason::ConditionFailed { old_item: Some(item) } => {
+                item_size_encoded(item).unwrap_or(item.len())
+            }
             _ => 0,
         }
     }

@@ -21,13 +21,14 @@ use crate::{
         write::{self, Change, Images, PlannedWrite, Target, WriteError, ended},
         written_rows,
     },
+    pack::{COMMAND_BYTES_MAX, WRITE_BYTES_MAX},
     parts::PartChange,
     reply::{Refusal, Reply},
     rows::ReadError,
 };
 use bytes::Bytes;
 use stator_catalog::TableDescription;
-use stator_item::Timestamp;
+use stator_item::{Timestamp, size::encoded_bytes_max};
 use stator_mutants::Mutant;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -35,6 +36,12 @@ use std::{collections::BTreeMap, sync::Arc};
 const ONE_ENTRY_BYTES_MAX: usize = 8 << 20;
 /// A finish goes on in another entry when its effects have reached this size.
 const FINISH_BYTES_FULL: usize = 3 << 20;
+
+const _: () = {
+    assert!(ONE_ENTRY_BYTES_MAX <= COMMAND_BYTES_MAX, "a transaction in one partition must fit an entry");
+    assert!(encoded_bytes_max(TRANSACTION_BYTES_MAX as usize) <= COMMAND_BYTES_MAX, "a prepare must fit an entry");
+    assert!(FINISH_BYTES_FULL + WRITE_BYTES_MAX <= COMMAND_BYTES_MAX, "a finish must fit an entry");
+};
 
 /// Why a transaction has no effects here.
 impl From<Cancelled> for WriteError {

@@ -4,6 +4,7 @@ mod edges;
 mod in_flight;
 mod model;
 mod requests;
+mod sizes;
 mod stored;
 mod ways;
 

@@ -182,6 +182,18 @@ fn a_fill_is_bounded_and_of_its_own_items() {
 }
 
 #[test]
+fn fill_that_replaces_large_items_is_refused_before_it_outgrows_an_entry() {
+    let mut leader = Leader::of(table(false, true));
+    let large = "x".repeat(400_000);
+    for a in 0..22 {
+        leader.write(&fill_of([format!("a={a} s={large}")]).into()).unwrap();
+    }
+    let small = |count| fill_of((0..count).map(|a| format!("a={a}")));
+    assert_eq!(refusal(&mut leader, small(22)), Some(Refusal::TooLargeForOne));
+    assert_eq!(refusal(&mut leader, small(1)), None);
+}
+
+#[test]
 fn a_collection_is_filled_in_though_it_has_outgrown_its_limit() {
     let mut leader = Leader::of(table(true, false));
     let collection = collection_row_key(&table(true, false), &put("put a=1 r=1").key);
