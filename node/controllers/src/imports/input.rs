@@ -13,7 +13,7 @@ use stator_catalog::{
 use stator_environment::{Bucket, Object, Objects};
 use stator_import::{Compression, Csv, Format, Next, Reader, Unreadable, manifest::Manifest};
 use stator_mutants::{Mutant, is};
-use stator_partition::items::{Put, check_index_keys};
+use stator_partition::items::Put;
 use std::{future, sync::Arc};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -261,11 +261,9 @@ fn fill(
     while batch.end.is_none() && batch.puts.len() < records_max && bytes < bytes_max && reader.text_bytes() < text_max {
         match reader.read() {
             Next::Entry(entry) => {
-                let put = entry.record.and_then(|record| {
-                    let put = put_of_record(&record.item, &record.condition, table).map_err(words)?;
-                    check_index_keys(table, &record.item).map_err(words)?;
-                    Ok(put)
-                });
+                let put = entry
+                    .record
+                    .and_then(|record| put_of_record(&record.item, &record.condition, table).map_err(words));
                 bytes += put.as_ref().map_or_else(String::len, |put| put.item.len());
                 batch.puts.push((entry.index, put));
             }
