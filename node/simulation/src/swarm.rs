@@ -86,7 +86,8 @@ impl Mix {
                 self.faults = with_kind(kind, dice, self.faults);
             }
         }
-        // This workload repeats requests with their tokens, which a clock jump of ten minutes ends.
+        // This workload also sends different requests with one token. The claim that refuses them expires by the wall
+        // clock: see "Request tokens" in docs/design/transactions.md.
         if self.has("bank") {
             for planned in &mut self.faults {
                 if let Fault::AllClocks(by_ms) = &mut planned.fault {

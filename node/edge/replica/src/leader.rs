@@ -340,7 +340,9 @@ impl Leader {
         let now_ms = self.age.as_ref().map_or(0, Age::now_ms).min(lowest_birth_ms.unwrap_or(u64::MAX));
         let (mark_due, requests_due) = {
             let state = self.shared.state.read();
-            (state.mark_due(now_ms), state.requests_due(now_ms))
+            let clock = &self.shared.environment.clock;
+            let expiry_ms = self.shared.request_tokens.expiry_time_ms(clock.wall_ms(), clock.elapsed());
+            (state.mark_due(now_ms), state.requests_due(expiry_ms))
         };
         // Ids are not worth waking a quiescent group. Request tokens are, as other partitions need their room.
         if self.is_quiescent() {

@@ -71,6 +71,7 @@ impl Machine {
             ))
         })?;
         let (term, number, commands) = (entry.term, entry.number, entry.effects.len());
+        self.shared.request_tokens.hold_tokens_of(&entry, || self.shared.environment.clock.elapsed());
         let applied = apply(entry, committed.position.term, state);
         let had_effect = applied.outcome == Outcome::HadEffect;
         self.shared.metrics.applied(had_effect, commands);

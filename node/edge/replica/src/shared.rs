@@ -150,6 +150,7 @@ impl Shared {
         self.no_expiry_before_s.store(0, Ordering::Release);
         self.tell_feeding(&state);
         self.request_tokens.set(state.requests_count());
+        self.request_tokens.hold_all(self.environment.clock.elapsed());
         self.set_applied(applied);
         self.installing.store(false, Ordering::Release);
         Ok(())

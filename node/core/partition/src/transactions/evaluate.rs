@@ -5,8 +5,8 @@
 
 use super::{
     CancellationReason, Cancelled, Committed, Decide, Decision, Elsewhere, FORGET_AT_ONCE_MAX, Finish, Finished,
-    Forget, ForgetRequests, IntendedChange, Intent, Prepare, Prepared, REQUEST_AGE_MS_MAX, RememberedRequest, Repeated,
-    Replaced, RequestToken, TRANSACTION_BYTES_MAX, TransactOne, TransactedOne, TransactionChange, TransactionId,
+    Forget, ForgetRequests, IntendedChange, Intent, Prepare, Prepared, RememberedRequest, Repeated, Replaced,
+    RequestToken, TRANSACTION_BYTES_MAX, TransactOne, TransactedOne, TransactionChange, TransactionId,
     TransactionWrite, Verdict,
 };
 use crate::{
@@ -88,7 +88,7 @@ impl Write for Prepare {
 }
 
 fn transact(turn: &Turn<'_>, reading: &mut Reading<'_>, one: &TransactOne) -> Result<Outcome, WriteError> {
-    if let Some(repeated) = repeated(turn, reading, one.request.as_ref())? {
+    if let Some(repeated) = repeated(reading, one.request.as_ref())? {
         return Ok((None, turn.timestamp, Ok(Reply::Repeated(repeated))));
     }
     if let Some(elsewhere) = &one.elsewhere
@@ -138,7 +138,7 @@ fn is_too_late(reading: &mut Reading<'_>, transaction: TransactionId) -> bool {
 }
 
 fn intend(turn: &Turn<'_>, reading: &mut Reading<'_>, prepare: &Prepare) -> Result<Outcome, WriteError> {
-    if let Some(repeated) = repeated(turn, reading, prepare.request.as_ref())? {
+    if let Some(repeated) = repeated(reading, prepare.request.as_ref())? {
         return Ok((None, turn.timestamp, Ok(Reply::Repeated(repeated))));
     }
     if reading.state().parts.transactions.is_full() {
@@ -174,13 +174,9 @@ fn intend(turn: &Turn<'_>, reading: &mut Reading<'_>, prepare: &Prepare) -> Resu
 }
 
 /// What a request is answered whose token is remembered.
-fn repeated(
-    turn: &Turn<'_>,
-    reading: &mut Reading<'_>,
-    request: Option<&RequestToken>,
-) -> Result<Option<Repeated>, Refusal> {
+fn repeated(reading: &mut Reading<'_>, request: Option<&RequestToken>) -> Result<Option<Repeated>, Refusal> {
     let Some(request) = request else { return Ok(None) };
-    let Some(remembered) = turn.remembered_request(reading, request) else {
+    let Some(remembered) = remembered_request(reading, request) else {
         let has_room = reading.state().parts.transactions.has_room_for_requests();
         return if has_room { Ok(None) } else { Err(Refusal::Overloaded) };
     };
@@ -261,14 +257,12 @@ impl Batch<'_, '_> {
     }
 }
 
-impl Turn<'_> {
-    /// Not longer than ten minutes after it was decided, whether or not it was forgotten by then.
-    fn remembered_request(&self, reading: &mut Reading<'_>, request: &RequestToken) -> Option<RememberedRequest> {
-        let remembered = reading.request(&request.token)?;
-        let is_young = self.now.wall_ms < remembered.decided_ms.saturating_add(REQUEST_AGE_MS_MAX);
-        Some(remembered).filter(|_| is_young && !stator_mutants::is(Mutant::ForgetRequestTokens))
-    }
+/// A token counts until [`ForgetRequests`] removes it. Its age is not checked here, because the wall clock may jump.
+fn remembered_request(reading: &mut Reading<'_>, request: &RequestToken) -> Option<RememberedRequest> {
+    reading.request(&request.token).filter(|_| !stator_mutants::is(Mutant::ForgetRequestTokens))
+}
 
+impl Turn<'_> {
     fn remember_request(&self, request: &RequestToken, transaction: Option<TransactionId>) -> PartChange {
         let remembered = RememberedRequest { payload: request.payload, transaction, decided_ms: self.now.wall_ms };
         PartChange::Transactions(TransactionChange::Remember { token: request.token.clone(), request: remembered })
@@ -307,7 +301,7 @@ fn decide(turn: &Turn<'_>, reading: &mut Reading<'_>, decide: &Decide) -> Outcom
     let mut effects = Effects::default();
     if let Some(request) = request {
         // Another transaction of the same token may have been decided since this one prepared.
-        if let Some(other) = turn.remembered_request(reading, request) {
+        if let Some(other) = remembered_request(reading, request) {
             let is_same = other.payload == request.payload;
             return turn.refused(if is_same { Refusal::TransactionInProgress } else { Refusal::TokenMismatch });
         }
@@ -398,8 +392,10 @@ fn forget(turn: &Turn<'_>, reading: &mut Reading<'_>, transactions: &[Transactio
 }
 
 impl Write for ForgetRequests {
-    fn evaluate(&self, turn: &Turn<'_>, _reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        let change = TransactionChange::ForgetRequests { before_ms: self.before_ms };
+    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
+        // The sender knows only applied tokens. Those in flight are new, whatever the wall clock said.
+        let in_flight = reading.in_flight().transactions.requests_decided_ms();
+        let change = TransactionChange::ForgetRequests { before_ms: in_flight.fold(self.before_ms, u64::min) };
         Ok(turn.done(Ok(Some(PartChange::Transactions(change)))))
     }
 }

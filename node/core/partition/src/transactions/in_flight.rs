@@ -53,7 +53,7 @@ impl parts::InFlight<TransactionChange> for TransactionsInFlight {
             TransactionChange::Remember { token, request } => {
                 self.requests.insert(token.clone(), (request.clone(), entry));
             }
-            // What is forgotten is too old to be found, applied or not.
+            // Tokens count until their removal is applied.
             TransactionChange::ForgetRequests { .. } => {}
         }
     }
@@ -97,5 +97,10 @@ impl TransactionsInFlight {
 
     pub fn request(&self, token: &str) -> Option<&InFlight<RememberedRequest>> {
         self.requests.get(token)
+    }
+
+    /// When each request token in flight was decided, in milliseconds since 1970.
+    pub fn requests_decided_ms(&self) -> impl Iterator<Item = u64> {
+        self.requests.values().map(|(request, _)| request.decided_ms)
     }
 }

@@ -379,11 +379,11 @@ fn a_request_token_counts_once_for_ten_minutes() {
     check_partition(&mut leader, "get a=1 -> a=1 n=1");
     leader.now_ms += 1;
     assert_eq!(leader.replica.state.requests_due(leader.now_ms), None, "not for each by itself");
-    assert!(matches!(leader.write(&add(2)), Ok(Reply::Transacted(_))));
     leader.now_ms += 700_000;
     let before_ms = leader.replica.state.requests_due(leader.now_ms).expect("it is old");
     leader.write(&Command::ForgetRequests(ForgetRequests { before_ms })).unwrap();
     assert_eq!(leader.replica.state.requests_due(u64::MAX / 2), None, "nothing is left");
+    assert!(matches!(leader.write(&add(2)), Ok(Reply::Transacted(_))));
     check_partition(&mut leader, "get a=1 -> a=1 n=2");
 }
 

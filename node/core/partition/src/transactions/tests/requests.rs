@@ -83,7 +83,7 @@ fn of_two_transactions_of_one_request_only_the_first_commits() {
     let commit = |number| commit(number, Timestamp::MIN, request("token", 1));
     committed(leader.write(&commit(1)));
     assert_eq!(leader.write(&commit(2)), Err(Refusal::TransactionInProgress));
-    leader.now_ms += REQUEST_AGE_MS_MAX;
+    leader.write(&ForgetRequests { before_ms: u64::MAX }.into()).unwrap();
     committed(leader.write(&commit(2)));
 }
 
@@ -98,11 +98,11 @@ fn a_token_is_taken_by_what_changes_nothing_and_not_by_what_is_cancelled() {
 }
 
 #[test]
-fn tokens_are_forgotten_by_when_they_were_last_decided() {
+fn tokens_are_forgotten_by_when_they_were_decided() {
     let mut leader = Leader::of(table(false, false));
     let put = |token| one(&["put a=1"], request(token, 1));
     let late_ms = 2_000 + REQUEST_AGE_MS_MAX;
-    for (now_ms, token) in [(1_000, "again"), (2_000, "old"), (late_ms - 1, "young"), (late_ms, "again")] {
+    for (now_ms, token) in [(1_000, "oldest"), (2_000, "old"), (late_ms - 1, "young"), (late_ms, "newest")] {
         leader.now_ms = now_ms;
         assert!(matches!(leader.write(&put(token)), Ok(Reply::Transacted(_))));
     }
@@ -113,7 +113,16 @@ fn tokens_are_forgotten_by_when_they_were_last_decided() {
         leader.write(&ForgetRequests { before_ms }.into()).unwrap();
         assert_eq!(leader.replica.state.requests_count(), count, "before {before_ms}");
     }
-    assert_eq!(leader.write(&put("again")), REPEATED);
+    assert_eq!(leader.write(&put("newest")), REPEATED);
+}
+
+#[test]
+fn token_in_flight_is_not_forgotten_after_a_clock_jump() {
+    let (mut leader, put) = (Leader::of(table(false, false)), one(&["put a=1"], request("token", 1)));
+    leader.evaluate(&put);
+    leader.now_ms += 2 * REQUEST_AGE_MS_MAX;
+    leader.write(&ForgetRequests { before_ms: REQUEST_AGE_MS_MAX }.into()).unwrap();
+    assert_eq!(leader.write(&put), REPEATED);
 }
 
 #[test]

@@ -86,6 +86,21 @@ async fn old_request_tokens_are_forgotten_without_any_command_even_in_a_quiescen
 }
 
 #[tokio::test(start_paused = true)]
+async fn request_token_outlives_a_clock_jump_and_a_reload() {
+    let host = Setup::default().sole().await;
+    let request = || transact(put("a", 1), token("t", 1));
+    host.send(request()).await.unwrap();
+    host.node.clock.ahead_ms.store(86_400_000, Ordering::Relaxed);
+    for _ in 0..2 {
+        sleep(540 * SECOND).await;
+        assert!(matches!(host.send(request()).await, Ok(Reply::Repeated(_))));
+        host.replica.shared.reload().unwrap();
+    }
+    sleep(630 * SECOND).await;
+    assert!(matches!(host.send(request()).await, Ok(Reply::Transacted(_))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_without_room_for_request_tokens_refuses_only_new_ones() {
     let host = Setup::with(Settings { request_tokens_bytes_max: 600, ..Settings::default() }).sole().await;
     let neighbour = fill(&host.node, &partition_of(TABLE, 8, TokenRange::slice(0, 9)), "other");
