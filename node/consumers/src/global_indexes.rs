@@ -14,10 +14,15 @@ use stator_cluster::{Door, Node};
 use stator_environment::Register;
 use stator_item::TableId;
 use std::{collections::BTreeMap, sync::Arc};
+use tokio::sync::Semaphore;
+
+/// Sessions of one node that may carry a batch above the usual size at once. Bounds their memory.
+const LARGE_BATCHES_MAX: usize = 4;
 
 pub(crate) struct GlobalIndexes {
     node: Arc<Node>,
     door: Arc<dyn Door>,
+    large_batches: Semaphore,
     deliveries: Counter,
     delivery_seconds: Histogram,
     items_unfit: Counter,
@@ -29,6 +34,7 @@ impl GlobalIndexes {
         Arc::new(GlobalIndexes {
             node: node.clone(),
             door: node.door(),
+            large_batches: Semaphore::new(LARGE_BATCHES_MAX),
             deliveries: registry.metric("deliveries", "Deliveries that partitions of indexes answered"),
             delivery_seconds: registry.metric_of(
                 "delivery_seconds",

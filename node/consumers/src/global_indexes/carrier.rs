@@ -14,8 +14,14 @@ use stator_partition::{
 };
 use std::time::Duration;
 
-/// Bytes of change records that one command reads.
-const READ_BYTES_MAX: u64 = 256 * 1024;
+/// The usual size of a batch, in bytes of change records. A backfill's page has the same size again.
+const BATCH_BYTES_MIN: u64 = 256 * 1024;
+/// The size to which batches grow while the index is behind. Records and page together must fit one log entry.
+const BATCH_BYTES_MAX: u64 = 3 << 20;
+/// A batch that took longer is followed by a smaller one, so that deliveries over a slow link meet their deadline.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
+/// A batch with more rows is followed by a smaller one, because the index's partition evaluates a delivery at once.
+const BATCH_ROWS_MAX: usize = 4_096;
 /// How long one command may take.
 const COMMAND_MAX: Duration = Duration::from_secs(5);
 /// While changes keep coming, batches are sent when the wall clock reaches a multiple of this, in milliseconds. So the batches of all
@@ -42,6 +48,8 @@ struct Carrier<'a> {
     session: Session,
     /// When the cursor was saved last, on the node's elapsed clock.
     saved_at: Duration,
+    /// The size of the next batch.
+    batch_bytes: u64,
 }
 
 /// Carries changes until the partition is not led here any more in this term, or does not feed the index any more.
@@ -50,7 +58,7 @@ pub(super) async fn carry(indexes: &GlobalIndexes, led: &mut Led, index: TableId
     let Some(status) = feeds.into_iter().find(|status| status.index == index) else { return Ok(()) };
     let session = Session::new(led.replica.tokens(), status);
     let saved_at = indexes.node.environment().clock.elapsed();
-    Carrier { indexes, led, index, session, saved_at }.run().await
+    Carrier { indexes, led, index, session, saved_at, batch_bytes: BATCH_BYTES_MIN }.run().await
 }
 
 impl Carrier<'_> {
@@ -66,7 +74,7 @@ impl Carrier<'_> {
         loop {
             let more = self.carry().await?;
             let is_save_due = self.session.is_ahead() && self.elapsed() >= self.saved_at + SAVE_EVERY;
-            if self.session.is_filled_further() || is_save_due {
+            if self.session.is_done_unsaved() || is_save_due {
                 self.save().await?;
             }
             if more {
@@ -108,7 +116,12 @@ impl Carrier<'_> {
 
     /// Reads the next changes and delivers them to the index. Returns whether there are more.
     async fn carry(&mut self) -> Result<bool, CarryError> {
-        let feed = self.led.ask(self.session.read(READ_BYTES_MAX)).await?;
+        let (indexes, begun) = (self.indexes, self.elapsed());
+        let permit = if self.batch_bytes > BATCH_BYTES_MIN { indexes.large_batches.try_acquire().ok() } else { None };
+        let bytes = if permit.is_some() { self.batch_bytes } else { BATCH_BYTES_MIN };
+        let feed = self.led.ask(self.session.read(bytes)).await?;
+        let rows = feed.changes.len() + feed.page.as_ref().map_or(0, |(page, _)| page.len());
+        let pages_before = self.session.pages_delivered();
         let (oldest, more, unfit) = (feed.oldest.map(|oldest| oldest.physical_ms()), feed.more, feed.unfit);
         self.note(oldest);
         let receivers = self.receivers()?;
@@ -121,7 +134,13 @@ impl Carrier<'_> {
         }
         self.deliver(deliveries).await?;
         self.note(None);
-        self.indexes.items_unfit.inc_by(unfit);
+        // A busy node takes long for each round trip, so only larger batches let the index catch up.
+        let may_grow = more && rows <= BATCH_ROWS_MAX && self.elapsed().saturating_sub(begun) <= BATCH_TIME_MAX;
+        let next_bytes = if may_grow { bytes * 2 } else { bytes / 2 };
+        self.batch_bytes = next_bytes.clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX);
+        if self.session.pages_delivered() != pages_before {
+            self.indexes.items_unfit.inc_by(unfit);
+        }
         if let Some(oldest_ms) = oldest {
             let now_ms = self.environment().clock.wall_ms();
             let took = Duration::from_millis(now_ms.saturating_sub(oldest_ms));

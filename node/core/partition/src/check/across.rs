@@ -198,7 +198,8 @@ fn check_entry(
         return Ok(());
     };
     let item = item_row_key(source.table, &item_key);
-    if !source.must_agree(receiver, &item) {
+    // A page of the backfill may be newer than this replica of the source, until the replica has recorded the page.
+    if !source.must_agree(receiver, &item) || !source.is_filled(&item) {
         return Ok(());
     }
     checked.index_entries += 1;

@@ -30,7 +30,7 @@ pub struct Delivery {
     pub up_to: SequenceNumber,
     /// In the order of their records.
     pub changes: Vec<IndexRow>,
-    /// Rows of a backfill, as they stand at `up_to`.
+    /// Rows of a backfill, as they stand at `up_to` or later.
     pub page: Vec<IndexRow>,
 }
 

@@ -1,8 +1,9 @@
 //! The source's end: how far each index has the table's changes, and the next ones to bring to it.
 //!
-//! Backfill joins the same ordered deliveries: a page of items is read in the view in which the records end, so it stands
-//! behind all records up to there and before all later ones. Records of items that no page has reached yet go ahead of them
-//! and do no harm: the page shows the item as those records left it.
+//! During a backfill every batch also has a page of items, however many records wait. The page shows the items as they are
+//! now, so it may be newer than the batch's records. Later batches replay the records in between, and the last record that
+//! touches an index row leaves it as the page did. Until then the index may hold outdated rows, so the backfill is done only
+//! when the records have caught up with its last page.
 
 use super::entry::{self, BackfillEntry, IndexRow};
 use crate::{
@@ -20,8 +21,8 @@ use stator_item::{IndexNumber, TableId, Timestamp, Token, key};
 use stator_mutants::Mutant;
 use std::ops::ControlFlow;
 
-/// Stored bytes of items in one page of a backfill.
-const PAGE_BYTES_MAX: usize = 256 * 1024;
+/// The smallest size at which a page of a backfill ends, in stored bytes of items.
+const PAGE_BYTES_MIN: u64 = 256 * 1024;
 
 /// How much of what was there before the index has come into it. Only rises.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -40,7 +41,9 @@ pub struct Feed {
     pub up_to: SequenceNumber,
     /// In the order of their records.
     pub changes: Vec<IndexRow>,
-    /// Rows of items as they stand at `up_to`, and how far the backfill has come with them.
+    /// The partition's last record when this was read.
+    pub last_change: SequenceNumber,
+    /// Rows of items as they stand at `last_change`, and how far the backfill has come with them.
     pub page: Option<(Vec<IndexRow>, Backfill)>,
     /// Items of the page that are left out, as what they have of the index's key cannot be one.
     pub unfit: u64,
@@ -59,11 +62,15 @@ pub struct FeedStatus {
     pub backfill: Backfill,
 }
 
-/// What is to be brought to a global index next: behind `after` or, without one, behind its cursor.
+/// What is to be brought to a global index next: behind `after` or, without one, behind its cursor. Only the node that
+/// leads the partition asks, so neither this nor [`Feed`] is stored or sent to another node.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ReadFeed {
     pub index: TableId,
     pub after: Option<SequenceNumber>,
+    /// How far the backfill has come, if the session is ahead of the saved state.
+    pub backfill: Option<Backfill>,
+    /// The records end when they or their index rows reach this size. So does the page, but not below 256 KiB.
     pub bytes_max: u64,
 }
 
@@ -79,36 +86,40 @@ impl Read for ReadFeed {
 }
 
 fn read(
-    &ReadFeed { index, after, bytes_max }: &ReadFeed,
+    asked: &ReadFeed,
     state: &ReadState,
     table: &TableDescription,
     rows: &dyn ReadRows,
 ) -> Result<Result<Feed, Refusal>, ReadError> {
     let gone = || Refusal::Invalid("this partition does not feed the index".to_owned());
-    let Some(index) = table.global_index_by_id(index) else { return Ok(Err(gone())) };
+    let Some(index) = table.global_index_by_id(asked.index) else { return Ok(Err(gone())) };
     let Some(feed) = state.parts.feeds.get(index.id) else { return Ok(Err(gone())) };
-    let after = after.unwrap_or(feed.cursor);
+    let after = asked.after.unwrap_or(feed.cursor);
     if after < feed.cursor || after.next() < state.progress.first_change {
         // The asker's place is that of an earlier leader; the cursor is beyond it.
         return Ok(Err(Refusal::Invalid("the feed has gone on from there".to_owned())));
     }
-    let records = changes_after(after, bytes_max, state, rows)?;
-    let up_to = records.last().map_or(after, |record| record.sequence);
-    let mut changes = Vec::new();
+    let records = changes_after(after, asked.bytes_max, state, rows)?;
+    let (mut changes, mut up_to, mut bytes) = (Vec::new(), after, 0);
     for record in &records {
-        changes.extend(entry::changes(table, index, record)?);
+        let of_record = entry::changes(table, index, record)?;
+        bytes += of_record.iter().map(|row| row.bytes() as u64).sum::<u64>();
+        changes.extend(of_record);
+        up_to = record.sequence;
+        if bytes >= asked.bytes_max {
+            break;
+        }
     }
-    let at_end = up_to == state.progress.last_change;
-    let (page, unfit) = match &feed.backfill {
-        Backfill::UpTo(row_key) if at_end => {
-            let (page, unfit) = page(table, index, row_key, up_to, state, rows)?;
+    let (page, unfit) = match asked.backfill.as_ref().unwrap_or(&feed.backfill).max(&feed.backfill) {
+        Backfill::UpTo(row_key) => {
+            let (page, unfit) = page(table, index, row_key, asked.bytes_max.max(PAGE_BYTES_MIN), state, rows)?;
             (Some(page), unfit)
         }
-        Backfill::UpTo(_) | Backfill::Done => (None, 0),
+        Backfill::Done => (None, 0),
     };
-    let oldest = records.first().map(|record| record.timestamp);
-    let more = !at_end || page.as_ref().is_some_and(|(_, backfill)| *backfill != Backfill::Done);
-    Ok(Ok(Feed { begun: feed.begun, after, up_to, changes, page, unfit, oldest, more }))
+    let (oldest, last_change) = (records.first().map(|record| record.timestamp), state.progress.last_change);
+    let more = up_to < last_change || page.as_ref().is_some_and(|(_, backfill)| *backfill != Backfill::Done);
+    Ok(Ok(Feed { begun: feed.begun, after, up_to, changes, last_change, page, unfit, oldest, more }))
 }
 
 /// The next page of a backfill, and how many of its items are unfit.
@@ -116,11 +127,11 @@ fn page(
     table: &TableDescription,
     index: &GlobalIndex,
     behind: &Bytes,
-    sequence: SequenceNumber,
+    bytes_max: u64,
     state: &ReadState,
     rows: &dyn ReadRows,
 ) -> Result<((Vec<IndexRow>, Backfill), u64), ReadError> {
-    let tokens = state.progress.tokens;
+    let (tokens, sequence) = (state.progress.tokens, state.progress.last_change);
     let mut bounds = key::token_bounds(table.id, IndexNumber::ITEMS, tokens.first, tokens.last);
     if !behind.is_empty() {
         bounds.0 = key::successor(behind);
@@ -131,13 +142,18 @@ fn page(
     }
     let (mut page, mut unfit, mut last, mut bytes) = (Vec::new(), 0, Backfill::Done, 0);
     visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
+        let mut item_bytes = row_key.len() + stored.len();
         match entry::row_of_item(table, index, sequence, stored)? {
-            BackfillEntry::Entry(row) => page.push(row),
+            BackfillEntry::Entry(row) => {
+                // A row repeats its keys, so it can be larger than its item.
+                item_bytes = item_bytes.max(row.bytes());
+                page.push(row);
+            }
             BackfillEntry::Nothing => {}
             BackfillEntry::Unfit => unfit += 1,
         }
-        bytes += row_key.len() + stored.len();
-        if bytes >= PAGE_BYTES_MAX {
+        bytes += item_bytes as u64;
+        if bytes >= bytes_max {
             last = Backfill::UpTo(Bytes::copy_from_slice(row_key));
             return Ok(ControlFlow::Break(()));
         }

@@ -3,8 +3,8 @@
 //!
 //! Guarantees: a delivery to a receiver joins on to the one before; the cursor moves only to where every receiver has
 //! everything, those too to which nothing of late was for; a page of a backfill counts only if every receiver of a row of it
-//! took it where it was read. One batch is on its way at a time. A session is worth nothing once its leader is deposed: the
-//! next one begins at the cursor.
+//! took it; the backfill is done only when the records have caught up with its last page. One batch is on its way at a time.
+//! A session is worth nothing once its leader is deposed: the next one begins at the cursor.
 
 use super::{
     delivery::Delivery,
@@ -29,8 +29,6 @@ pub struct Receiver {
 pub enum SessionError {
     #[error("a receiver lacks what was before the delivery")]
     Gap,
-    #[error("a receiver has gone on from where the page was read")]
-    Overtaken,
     #[error("no receiver holds the token of a row, or the row has no token")]
     NoReceiver,
 }
@@ -39,7 +37,8 @@ pub enum SessionError {
 #[derive(Clone, Debug)]
 struct Batch {
     up_to: SequenceNumber,
-    backfill: Backfill,
+    /// How far its page brings the backfill, and the source's last record when the page was read.
+    page: Option<(Backfill, SequenceNumber)>,
     /// Who is waited for, and what was sent to them.
     waiting: BTreeMap<PartitionId, Sent>,
 }
@@ -61,6 +60,8 @@ pub struct Session {
     /// What every receiver has of what concerns it.
     position: SequenceNumber,
     backfill: Backfill,
+    /// Set once the last page is delivered: the source's last record when that page was read.
+    last_page_at: Option<SequenceNumber>,
     /// What receivers were told beyond the cursor.
     confirmed: BTreeMap<PartitionId, SequenceNumber>,
     batch: Option<Batch>,
@@ -77,6 +78,7 @@ impl Session {
             saved: (cursor, backfill.clone()),
             position: cursor,
             backfill,
+            last_page_at: None,
             confirmed: BTreeMap::new(),
             batch: None,
         }
@@ -92,9 +94,14 @@ impl Session {
         self.batch.is_some()
     }
 
+    /// How far pages have been delivered. `Done` once the last one is, even while its records are still catching up.
+    pub fn pages_delivered(&self) -> Backfill {
+        if self.last_page_at.is_some() { Backfill::Done } else { self.backfill.clone() }
+    }
+
     /// Asks for what comes next.
     pub fn read(&self, bytes_max: u64) -> ReadFeed {
-        ReadFeed { index: self.index, after: Some(self.position), bytes_max }
+        ReadFeed { index: self.index, after: Some(self.position), backfill: Some(self.pages_delivered()), bytes_max }
     }
 
     fn after(&self, receiver: PartitionId) -> SequenceNumber {
@@ -110,7 +117,8 @@ impl Session {
         debug_assert_eq!(feed.after, self.position, "the answer is to another question");
         debug_assert!(!self.is_waiting(), "one batch is on its way at a time");
         self.begun = feed.begun;
-        let (page, backfill) = feed.page.unwrap_or_else(|| (Vec::new(), self.backfill.clone()));
+        let (page, backfill) = feed.page.unzip();
+        let page = page.unwrap_or_default();
         let mut deliveries: BTreeMap<PartitionId, Delivery> = BTreeMap::new();
         let rows = feed.changes.into_iter().map(|row| (row, false)).chain(page.into_iter().map(|row| (row, true)));
         for (row, of_page) in rows {
@@ -121,7 +129,7 @@ impl Session {
                 deliveries.entry(receiver).or_insert_with(|| self.delivery(self.after(receiver), feed.up_to));
             if of_page { &mut delivery.page } else { &mut delivery.changes }.push(row);
         }
-        Ok(self.send(deliveries, feed.up_to, backfill))
+        Ok(self.send(deliveries, feed.up_to, backfill.map(|backfill| (backfill, feed.last_change))))
     }
 
     /// Tells the receivers for which there was nothing of late that there was nothing, so that the cursor may move.
@@ -130,7 +138,7 @@ impl Session {
         let others = receivers.iter().map(|receiver| receiver.partition);
         let others = others.filter(|receiver| self.after(*receiver) < up_to);
         let deliveries = others.map(|receiver| (receiver, self.delivery(self.after(receiver), up_to))).collect();
-        self.send(deliveries, up_to, self.backfill.clone())
+        self.send(deliveries, up_to, None)
     }
 
     fn delivery(&self, after: SequenceNumber, up_to: SequenceNumber) -> Delivery {
@@ -142,11 +150,11 @@ impl Session {
         &mut self,
         deliveries: BTreeMap<PartitionId, Delivery>,
         up_to: SequenceNumber,
-        backfill: Backfill,
+        page: Option<(Backfill, SequenceNumber)>,
     ) -> Vec<(PartitionId, Delivery)> {
         let sent = |delivery: &Delivery| Sent { after: delivery.after, has_page: !delivery.page.is_empty() };
         let waiting = deliveries.iter().map(|(receiver, delivery)| (*receiver, sent(delivery))).collect();
-        self.batch = Some(Batch { up_to, backfill, waiting });
+        self.batch = Some(Batch { up_to, page, waiting });
         self.finish_batch();
         deliveries.into_iter().collect()
     }
@@ -159,7 +167,8 @@ impl Session {
             return Err(SessionError::Gap);
         }
         if sent.has_page && up_to != batch.up_to {
-            return Err(SessionError::Overtaken);
+            // An earlier session brought the receiver further, so it ignored the page. The next batch reads it again.
+            batch.page = None;
         }
         let known = self.confirmed.entry(receiver).or_default();
         *known = up_to.max(*known);
@@ -170,7 +179,14 @@ impl Session {
     fn finish_batch(&mut self) {
         if let Some(batch) = self.batch.take_if(|batch| batch.waiting.is_empty() || is(Mutant::MoveCursorEarly)) {
             self.position = batch.up_to;
-            self.backfill = batch.backfill;
+            match batch.page {
+                Some((Backfill::Done, read_at)) => self.last_page_at = Some(read_at),
+                Some((backfill, _)) => self.backfill = backfill,
+                None => {}
+            }
+            if self.last_page_at.is_some_and(|read_at| read_at <= self.position) {
+                self.backfill = Backfill::Done;
+            }
         }
     }
 
@@ -179,9 +195,9 @@ impl Session {
         (self.position, &self.backfill) != (self.saved.0, &self.saved.1)
     }
 
-    /// Whether the backfill has come further than the source knows, which reads each page behind the one that it knows to be done.
-    pub fn is_filled_further(&self) -> bool {
-        self.backfill != self.saved.1
+    /// Whether the backfill is done and the source's state does not say so yet.
+    pub fn is_done_unsaved(&self) -> bool {
+        self.backfill == Backfill::Done && self.saved.1 != Backfill::Done
     }
 
     /// The cursor's move, once all receivers have been told up to there ([`tell_others`](Session::tell_others)); `None`: it

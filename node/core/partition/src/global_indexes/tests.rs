@@ -100,7 +100,7 @@ fn index_of(table: &TableDescription, index: TableId) -> Leader {
 /// Brings the only partition of an index all that is behind the source's cursor, which stays.
 fn bring(source: &Leader, receiver: &mut Leader) {
     let (index, tokens) = (receiver.replica.state.table(), source.replica.state.tokens());
-    let feed = ask(source, ReadFeed { index, after: None, bytes_max: u64::MAX });
+    let feed = ask(source, ReadFeed { index, after: None, backfill: None, bytes_max: u64::MAX });
     let Feed { begun, after, up_to, changes, page, .. } = *feed;
     let page = page.map(|(rows, _)| rows).unwrap_or_default();
     tell(receiver, Delivery { index, source: tokens, begun, after, up_to, changes, page });

@@ -72,7 +72,7 @@ pub(crate) fn fill(node: &Node, partition: &PartitionDescription, prefix: &str) 
 /// What a partition of a table has for a partition of one of its indexes.
 pub(crate) fn deliver(source: &Machine, receiver: &PartitionDescription) -> Delivery {
     let state = source.shared.state.read();
-    let command = Command::from(ReadFeed { index: receiver.table, after: None, bytes_max: 1 << 30 });
+    let command = Command::from(ReadFeed { index: receiver.table, after: None, backfill: None, bytes_max: 1 << 30 });
     let read = command.read(&state.for_strong_read(&command), &ViewedRows(source.shared.rows.view().unwrap()));
     let Ok(Ok(Reply::Feed(mut feed))) = read else { panic!("{read:?}") };
     feed.changes.retain(|row| receiver.tokens.contains(row_key_token(&row.key).unwrap().1));

@@ -53,7 +53,7 @@ fn a_delivery_costs_what_its_records_change() {
         let after = source.replica.state.last_change();
         source.write(&command(line)).expect(line);
         let Ok(Reply::Feed(feed)) =
-            source.read(&Command::ReadFeed(ReadFeed { index: BY_N, after: Some(after), bytes_max: 1 }))
+            source.read(&Command::ReadFeed(ReadFeed { index: BY_N, after: Some(after), backfill: None, bytes_max: 1 }))
         else {
             panic!("nothing to bring")
         };
@@ -97,7 +97,8 @@ fn a_backfill_counts_what_it_must_leave_out() {
         source.write(&command(line)).expect(line);
     }
     source.write(&Command::Describe(Box::new(described(2, &[BY_N])))).unwrap();
-    let Ok(Reply::Feed(feed)) = source.read(&Command::ReadFeed(ReadFeed { index: BY_N, after: None, bytes_max: 1 }))
+    let Ok(Reply::Feed(feed)) =
+        source.read(&Command::ReadFeed(ReadFeed { index: BY_N, after: None, backfill: None, bytes_max: 1 }))
     else {
         panic!("nothing to bring")
     };
@@ -116,7 +117,7 @@ fn a_feed_ends_with_its_index_and_keeps_nothing() {
     assert_eq!(source.replica.state.changes(), None);
     source.write(&command("put a=1 n=2")).unwrap();
     assert_eq!(source.replica.state.changes(), None, "nobody reads it");
-    let read = Command::ReadFeed(ReadFeed { index: BY_N, after: None, bytes_max: 1 });
+    let read = Command::ReadFeed(ReadFeed { index: BY_N, after: None, backfill: None, bytes_max: 1 });
     assert!(source.read(&read).is_err());
 }
 
@@ -199,7 +200,7 @@ fn of_a_delivery_that_overlaps_only_what_is_new_is_taken() {
     let (mut source, mut receiver) = (source(), receiver());
     source.write(&command("put a=1 n=1")).unwrap();
     source.write(&command("put a=2 n=1")).unwrap();
-    let read = ReadFeed { index: BY_N, after: None, bytes_max: u64::MAX };
+    let read = ReadFeed { index: BY_N, after: None, backfill: None, bytes_max: u64::MAX };
     let Ok(Reply::Feed(feed)) = source.read(&read.into()) else { panic!("nothing to bring") };
     receiver.write(&delivery(0, 1)).unwrap();
     let Command::Deliver(mut overlapping) = delivery(0, 2) else { unreachable!() };

@@ -23,7 +23,7 @@ fn rows_at(tokens: &[u64]) -> Vec<IndexRow> {
 /// With changes at these tokens.
 fn feed(after: u64, up_to: u64, tokens: &[u64]) -> Feed {
     let (after, up_to, changes) = (SequenceNumber(after), SequenceNumber(up_to), rows_at(tokens));
-    Feed { begun: BEGUN, after, up_to, changes, page: None, unfit: 0, oldest: None, more: false }
+    Feed { begun: BEGUN, after, up_to, changes, last_change: up_to, page: None, unfit: 0, oldest: None, more: false }
 }
 
 fn sent(after: u64, up_to: u64, tokens: &[u64]) -> Delivery {
@@ -49,9 +49,12 @@ fn deliveries_join_on_and_the_cursor_follows_the_last_receiver() {
     confirm(&mut session, LEFT, 0).expect("an answer that nobody waits for says nothing");
     assert_eq!((session.is_waiting(), session.position()), (true, SequenceNumber(3)));
     confirm(&mut session, RIGHT, 5).unwrap();
-    assert_eq!((session.is_waiting(), session.is_filled_further()), (false, false));
+    assert_eq!((session.is_waiting(), session.is_done_unsaved()), (false, false));
     assert_eq!(session.save(&all), moved(5, Backfill::Done));
-    assert_eq!(session.read(77), ReadFeed { index: BY_N, after: Some(SequenceNumber(5)), bytes_max: 77 });
+    assert_eq!(
+        session.read(77),
+        ReadFeed { index: BY_N, after: Some(SequenceNumber(5)), backfill: Some(Backfill::Done), bytes_max: 77 }
+    );
 
     assert_eq!(session.deliver(feed(5, 7, &[10]), &all), Ok(vec![(LEFT, sent(5, 7, &[10]))]));
     assert_eq!(session.save(&all), None, "a batch is on its way");
@@ -70,26 +73,64 @@ fn deliveries_join_on_and_the_cursor_follows_the_last_receiver() {
 }
 
 #[test]
-fn a_page_counts_only_if_it_was_taken_where_it_was_read() {
+fn a_page_counts_only_if_all_its_receivers_took_it() {
     let (mut session, all) = (session(Backfill::UpTo(Bytes::new())), receivers());
     let further = Backfill::UpTo("further".into());
     let paged = Feed { page: Some((rows_at(&[10]), further.clone())), ..feed(3, 4, &[20, 110]) };
     let of_left = Delivery { page: rows_at(&[10]), ..sent(3, 4, &[20]) };
     assert_eq!(session.deliver(paged, &all), Ok(vec![(LEFT, of_left), (RIGHT, sent(3, 4, &[110]))]));
     confirm(&mut session, RIGHT, 5).expect("it was sent nothing of the page");
-    assert!(!session.is_filled_further());
-    assert_eq!(confirm(&mut session.clone(), LEFT, 5), Err(SessionError::Overtaken));
+    let mut overtaken = session.clone();
+    confirm(&mut overtaken, LEFT, 5).expect("the records still count");
+    assert_eq!((overtaken.position().0, overtaken.pages_delivered()), (4, Backfill::UpTo(Bytes::new())));
     assert_eq!(confirm(&mut session.clone(), LEFT, 3), Err(SessionError::Gap));
     confirm(&mut session, LEFT, 4).unwrap();
 
     // Neither a feed without a page nor telling the others takes it back.
     assert_eq!(session.deliver(feed(4, 4, &[]), &all), Ok(Vec::new()));
     assert_eq!(session.tell_others(&all), []);
-    assert_eq!((session.is_filled_further(), session.save(&all)), (true, moved(4, further)));
+    assert_eq!((session.read(1).backfill, session.save(&all)), (Some(further.clone()), moved(4, further)));
     session.saved();
-    assert_eq!((session.is_filled_further(), session.is_ahead()), (false, false));
+    assert_eq!((session.is_done_unsaved(), session.is_ahead()), (false, false));
     session.deliver(Feed { page: Some((Vec::new(), Backfill::Done)), ..feed(4, 4, &[]) }, &all).unwrap();
     assert_eq!(session.save(&all), moved(4, Backfill::Done));
+}
+
+#[test]
+fn a_backfill_is_done_only_when_the_records_have_reached_its_last_page() {
+    let (mut session, all) = (session(Backfill::UpTo(Bytes::new())), receivers());
+    let last = Feed { page: Some((Vec::new(), Backfill::Done)), last_change: SequenceNumber(6), ..feed(3, 4, &[]) };
+    for (feed, is_done) in [(last, false), (feed(4, 5, &[]), false), (feed(5, 6, &[]), true)] {
+        session.deliver(Feed { more: true, ..feed }, &all).unwrap();
+        assert_eq!((session.read(1).backfill, session.is_done_unsaved()), (Some(Backfill::Done), is_done));
+    }
+}
+
+#[test]
+fn a_backfill_finishes_while_writes_come_faster_than_the_index_takes_them() {
+    let mut cluster = Cluster::new();
+    let text = "x".repeat(100_000);
+    (0..20).for_each(|a| cluster.write(&format!("put a={a} n=1 z={text}")));
+    cluster.switch(BY_N);
+    for round in 0..8 {
+        // Each round writes more records than its batch carries.
+        (0..20).for_each(|a| cluster.write(&format!("update a={a} SET n = :{}", 2 + round % 2)));
+        for source in 0..cluster.sources.len() {
+            cluster.feed(source, BY_N, 1);
+            for _ in 0..2 {
+                while !cluster.messages.is_empty() {
+                    cluster.arrive(0, false, false, true);
+                }
+                cluster.save(source, BY_N);
+            }
+        }
+        cluster.compare();
+        if cluster.sessions.values().all(|(_, session)| session.pages_delivered() == Backfill::Done) {
+            cluster.settle();
+            return cluster.check();
+        }
+    }
+    panic!("the backfill makes no progress");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::{
 };
 
 fn read(index: TableId, after: Option<u64>, bytes_max: u64) -> ReadFeed {
-    ReadFeed { index, after: after.map(SequenceNumber), bytes_max }
+    ReadFeed { index, after: after.map(SequenceNumber), backfill: None, bytes_max }
 }
 
 fn moved(index: TableId, to: u64, backfill: &Backfill) -> MoveFeed {
@@ -33,7 +33,7 @@ fn with_two_indexes() -> Leader {
 }
 
 #[test]
-fn a_feed_has_the_records_behind_its_place_and_a_page_only_at_their_end() {
+fn a_feed_has_the_records_behind_its_place_and_a_page_even_if_more_records_wait() {
     let mut source = with_two_indexes();
     let all = ["2: a=2 n=1 at 3000", "3: gone", "3: a=2 n=2 at 4000", "4: gone"];
     for (asked, (after, up_to), changes, oldest_ms) in [
@@ -47,8 +47,9 @@ fn a_feed_has_the_records_behind_its_place_and_a_page_only_at_their_end() {
         assert_eq!(feed.changes.iter().map(shown).collect::<Vec<_>>(), changes);
         assert_eq!(feed.oldest.map(|oldest| oldest.wall_ms), oldest_ms);
         let page = feed.page.map(|(rows, backfill)| (rows.iter().map(shown).collect(), backfill));
-        assert_eq!(page, (up_to == 4).then(|| (vec!["4: a=1 n=1 at 2000".to_owned()], Backfill::Done)));
+        assert_eq!(page, Some((vec!["4: a=1 n=1 at 2000".to_owned()], Backfill::Done)));
     }
+    assert_eq!(ask(&source, ReadFeed { backfill: Some(Backfill::Done), ..read(BY_N, None, 1) }).page, None);
     tell_all(&mut source, [2, 3].map(|to| moved(BY_N, to, &Backfill::Done)));
     let feed = ask(&source, read(BY_N, None, 1));
     assert_eq!((feed.begun.0, feed.after.0, feed.more, feed.page), (1, 3, false, None));
