@@ -11,8 +11,8 @@ use stator_cluster::{
 };
 use stator_environment::{Age, Register};
 use stator_partition::{
-    PartitionState,
-    streams::{KeepStreams, stream_bytes},
+    PartitionState, TRIM_GAPS_FORMAT, TrimGaps,
+    streams::{KeepStreams, stream_bytes, stream_quota_used},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -50,25 +50,30 @@ impl Shards {
         let roll_before_ms = before(self.settings.shard_open_for);
         let drop_before_ms = before(self.settings.shard_listed_for);
         let look = |state: &PartitionState| {
-            (stream_bytes(state), state.is_closed(), state.are_streams_due(roll_before_ms, drop_before_ms))
+            let is_due = state.are_streams_due(roll_before_ms, drop_before_ms);
+            (stream_bytes(state), stream_quota_used(state), is_due, TrimGaps::is_due(state))
         };
         let (mut all_bytes, mut fullest_bytes, quota_bytes) = (0, 0, stream_quota_bytes(&self.node));
         for replica in self.node.replicas() {
             let partition = replica.description().id;
-            let Some((bytes, is_deleted, is_due)) = replica.applied(look) else { continue };
+            let Some((bytes, used_bytes, is_due, has_gaps)) = replica.applied(look) else { continue };
             all_bytes += bytes;
             if !replica.leadership().leads {
                 continue;
             }
-            // A deleted table takes no writes, so the quota does not concern it.
-            let bytes = if is_deleted { 0 } else { bytes };
-            fullest_bytes = fullest_bytes.max(bytes);
-            if bytes >= quota_bytes / 100 * STREAM_QUOTA_WARN_PERCENT {
-                tracing::warn!(%partition, bytes, quota_bytes,
+            fullest_bytes = fullest_bytes.max(used_bytes);
+            if used_bytes >= quota_bytes / 100 * STREAM_QUOTA_WARN_PERCENT {
+                tracing::warn!(%partition, bytes = used_bytes, quota_bytes,
                     "a stream is near its quota, at which the table's writes are throttled; raise --stream-quota");
             }
             if is_due && let Err(refusal) = replica.ask(KeepStreams { roll_before_ms, drop_before_ms }).await {
                 tracing::debug!(%partition, %refusal, "the shards of a stream are not kept yet");
+            }
+            if has_gaps
+                && self.node.catalog().format() >= TRIM_GAPS_FORMAT
+                && let Err(refusal) = replica.ask(TrimGaps).await
+            {
+                tracing::debug!(%partition, %refusal, "the change records after a disabled stream are not dropped yet");
             }
         }
         set(&self.bytes, all_bytes);

@@ -8,6 +8,7 @@
 mod tests;
 
 use crate::{
+    change_log::trim_gaps,
     effects::{CountChange, Effects, Entry, EntryNumber, ItemEffects, RowWrite, StateChange},
     items::IndexCount,
     keys::{self, tag},
@@ -172,6 +173,7 @@ fn change_state(change: StateChange, timestamp: Timestamp, state: &mut Partition
             state.description = Some(Arc::new(*table));
         }
         StateChange::Close => close(state, timestamp, writes),
+        StateChange::TrimGaps => trim_gaps(state, writes),
         StateChange::RaiseMark { birth_ms } => {
             state.progress.mark_ms = state.progress.mark_ms.max(birth_ms);
             if let Some(last) = state.remembered.forget_below(birth_ms) {

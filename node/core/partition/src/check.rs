@@ -10,7 +10,7 @@ mod tests;
 pub use across::{Compared, Stored, compare_index};
 
 use crate::{
-    expiry,
+    change_log, expiry,
     global_indexes::Backfill,
     items::{IndexCount, collection_row_key, encode_collection_size, local_indexes::index_entry_of_row},
     keys::{change_sequence, changes_bounds},
@@ -288,8 +288,11 @@ fn check_empty(state: &PartitionState, rows: &dyn ReadRows, checked: &mut Checke
 }
 
 fn check_changes(state: &PartitionState, rows: &dyn ReadRows, checked: &mut Checked) -> Result<(), ReadError> {
-    let told = state.changes();
-    let mut expected = told.map_or(0, |(first, _)| first.0);
+    let told = change_log::kept_ranges(state);
+    // The first record that is kept from that one on.
+    let next_kept =
+        |from: u64| told.iter().find(|(_, last)| from <= last.0).map_or(from, |(first, _)| from.max(first.0));
+    let mut expected = next_kept(0);
     let bounds = changes_bounds(state.partition());
     rows.scan(FamilyKind::Changes, &bounds, Direction::Forward, &mut |row_key, stored| {
         checked.changes += 1;
@@ -298,14 +301,14 @@ fn check_changes(state: &PartitionState, rows: &dyn ReadRows, checked: &mut Chec
             checked.find(|| format!("change record at {}: number {expected} is due there", hex(row_key)));
         }
         if let Some(sequence) = sequence {
-            expected = sequence.0 + 1;
+            expected = next_kept(sequence.0 + 1);
             if let Err(error) = decode_record(sequence, stored) {
                 checked.find(|| format!("change record {}: {error}", sequence.0));
             }
         }
         ControlFlow::Continue(())
     })?;
-    let kept = told.map_or(0, |(first, last)| last.0 - first.0 + 1);
+    let kept: u64 = told.iter().map(|(first, last)| last.0 - first.0 + 1).sum();
     if kept != checked.changes {
         let found = checked.changes;
         checked.find(|| format!("the change log has {found} records, and its counters say {kept}"));

@@ -4,6 +4,7 @@
 use crate::{
     archive::{Cut, Fill, KeepChains, MoveChain, ReadChanges, ReadCopy, Seal, ShowArchive},
     caches::Load,
+    change_log::TrimGaps,
     description::{Close, RaiseMark, ShowLatestBirth},
     evaluate::Reading,
     evaluate::{Outcome, Turn},
@@ -291,6 +292,7 @@ commands! {
     write Repair(Repair as Repair),
     write DropVerifiedTombstones(DropVerifiedTombstones as DropVerifiedTombstones),
     write FenceWrites(FenceWrites as FenceWrites),
+    write TrimGaps(TrimGaps as TrimGaps),
 }
 
 impl Command {

@@ -115,6 +115,7 @@ pub enum StateChange {
     Describe(#[serde(with = "stator_format::versioned")] Box<TableDescription>),
     Close,
     RaiseMark { birth_ms: u64 },
+    TrimGaps,
 }
 
 /// Names an entry among those of its partition: from 1 on, rising. Numbers are never used twice within a term: an entry whose

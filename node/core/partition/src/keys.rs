@@ -29,6 +29,7 @@ pub(crate) mod tag {
     pub const JOURNAL: u8 = 42;
     pub const ARCHIVE: u8 = 43;
     pub const TRIGGER: u8 = 48;
+    pub const LAST_GAP_END: u8 = 50;
 }
 
 /// Where the replica keeps its Raft position, in the same batch as the rows.

@@ -48,6 +48,7 @@ pub mod insights;
 pub mod throttle;
 
 pub use apply::{Applied, Outcome, apply};
+pub use change_log::{TRIM_GAPS_FORMAT, TrimGaps};
 pub use command::{Ask, Command, CommandId};
 pub use description::{Close, RaiseMark, ShowLatestBirth};
 pub use effects::{Effects, Entry, EntryNumber, RowWrite};

@@ -148,7 +148,7 @@ impl Overlay {
             }
             Some(StateChange::Close) => self.closed = Some(entry),
             Some(StateChange::RaiseMark { birth_ms }) => self.mark_ms = Some(InFlight { value: *birth_ms, entry }),
-            None => {}
+            Some(StateChange::TrimGaps) | None => {}
         }
         let bytes = effects.bytes();
         carried.bytes += bytes;

@@ -33,6 +33,8 @@ use stator_item::{Bounds, IndexNumber, PartitionId, Token};
 pub trait Part: Default + Clone + PartialEq {
     /// Of its rows in the family `State`.
     const TAGS: &'static [u8];
+    /// Whether it reads every record after those that it has [passed](Part::passed).
+    const HAS_CURSOR: bool = true;
     /// How entries change it.
     type Change: Record;
     /// What evaluation must know of changes that are not applied yet.
@@ -239,6 +241,11 @@ macro_rules! parts {
             /// The last change record that all of them have passed; `None`: none of them needs any.
             pub fn passed(&self) -> Option<SequenceNumber> {
                 [$(self.$name.passed()),+].into_iter().flatten().min()
+            }
+
+            /// The same for those that read the log to its end, which streams do not.
+            pub fn passed_by_cursors(&self) -> Option<SequenceNumber> {
+                [$(self.$name.passed().filter(|_| <$part as Part>::HAS_CURSOR)),+].into_iter().flatten().min()
             }
 
             pub fn is_waiting(&self, last_change: SequenceNumber) -> bool {

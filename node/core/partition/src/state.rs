@@ -12,7 +12,7 @@ mod tests;
 pub use remembered::{REMEMBERED_AGE_MS_MAX, REMEMBERED_BYTES_MAX, REMEMBERED_COUNT_MAX, RememberedIds};
 
 use crate::{
-    change_log::{ChangeLog, LogSize},
+    change_log::{ChangeLog, LastGapEnd, LogSize, contiguous_from},
     command::{Command, CommandId},
     effects::EntryNumber,
     items::IndexCount,
@@ -73,6 +73,8 @@ pub struct PartitionState {
     pub(crate) remembered: RememberedIds,
     pub(crate) counts: BTreeMap<IndexNumber, IndexCount>,
     pub(crate) log_size: LogSize,
+    /// The last change record that [`TrimGaps`](crate::TrimGaps) dropped; 0 if none.
+    pub(crate) last_gap_end: SequenceNumber,
     last_deletes: LastDeletes,
     /// What features remember.
     pub(crate) parts: Parts,
@@ -85,6 +87,8 @@ pub struct ReadState {
     pub(crate) progress: Progress,
     pub(crate) description: Option<Arc<TableDescription>>,
     pub(crate) counts: Vec<IndexCount>,
+    /// The record from which the change log is complete.
+    pub(crate) contiguous_from: SequenceNumber,
     pub(crate) parts: ReadParts,
     /// Of the remembered ids; only for who asks for it.
     pub(crate) latest_birth_ms: Option<u64>,
@@ -114,6 +118,7 @@ impl PartitionState {
             remembered: RememberedIds::default(),
             counts: BTreeMap::new(),
             log_size: LogSize::default(),
+            last_gap_end: SequenceNumber(0),
             last_deletes: LastDeletes::default(),
             parts: Parts::default(),
         }
@@ -214,7 +219,7 @@ impl PartitionState {
         ChangeLog { size: &self.log_size, written_bytes: self.progress.change_bytes }
     }
 
-    /// Bytes of the change records that are kept.
+    /// Bytes of the change records from the first one that is kept, those of gaps included.
     pub fn change_log_bytes(&self) -> u64 {
         self.change_log().kept_bytes()
     }
@@ -232,6 +237,7 @@ impl PartitionState {
             progress: self.progress.clone(),
             description: self.description.clone(),
             counts: self.counts(),
+            contiguous_from: contiguous_from(self),
             parts: self.parts.for_reads(),
             latest_birth_ms: None,
         }
@@ -295,6 +301,7 @@ struct Loading {
     remembered: RememberedIds,
     counts: BTreeMap<IndexNumber, IndexCount>,
     log_size: LogSize,
+    last_gap_end: SequenceNumber,
     parts: Parts,
     has_rows: bool,
 }
@@ -319,6 +326,7 @@ impl Loading {
                 let WrittenBytes(written_bytes) = stored(value)?;
                 self.log_size.load(SequenceNumber(number(rest)?), written_bytes);
             }
+            tag::LAST_GAP_END => self.last_gap_end = stored::<LastGapEnd>(value)?.0,
             _ if self.parts.load_row(tag, rest, value)? => {}
             _ => return Err(unknown()),
         }
@@ -337,6 +345,7 @@ impl Loading {
                 remembered: self.remembered,
                 counts: self.counts,
                 log_size: self.log_size,
+                last_gap_end: self.last_gap_end,
                 last_deletes: LastDeletes::default(),
                 parts: self.parts,
             })),

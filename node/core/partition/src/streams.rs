@@ -7,7 +7,7 @@ mod state;
 mod tests;
 
 pub(crate) use state::shard_id;
-pub use state::{STREAM_BYTES_MAX, Streams, shard_tail, stream_bytes};
+pub use state::{STREAM_BYTES_MAX, Streams, shard_tail, stream_bytes, stream_quota_used};
 
 use crate::command::answered;
 use bytes::Bytes;

@@ -166,8 +166,12 @@ impl ClusterHealth {
                 sizes.all.deleted_tables_bytes += bytes;
                 continue;
             };
-            sizes.all.fullest_bytes = sizes.all.fullest_bytes.max(bytes);
             *sizes.by_table.entry(table.id).or_default() += bytes;
+            // The quota throttles only a table whose stream is enabled.
+            if table.stream().is_none() {
+                continue;
+            }
+            sizes.all.fullest_bytes = sizes.all.fullest_bytes.max(bytes);
             if bytes >= quota_bytes / 100 * STREAM_QUOTA_WARN_PERCENT {
                 let fullest = sizes.near_quota.entry(table.name.clone()).or_default();
                 *fullest = (*fullest).max(bytes);

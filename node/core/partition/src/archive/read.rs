@@ -135,7 +135,7 @@ fn from_token(row_key: &[u8]) -> Bytes {
 impl Read for ReadChanges {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
         let table = match state.table() {
-            Ok(_) if self.after.0.saturating_add(1) < state.progress.first_change.0 => Err(crate::Refusal::Trimmed),
+            Ok(_) if self.after.0.saturating_add(1) < state.contiguous_from.0 => Err(crate::Refusal::Trimmed),
             table => table,
         };
         let table = match table {

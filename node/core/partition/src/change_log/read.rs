@@ -15,7 +15,7 @@ pub(crate) fn changes_after(
     state: &ReadState,
     rows: &dyn ReadRows,
 ) -> Result<Vec<ChangeRecord>, ReadError> {
-    let first = SequenceNumber(after.0.saturating_add(1)).max(state.progress.first_change);
+    let first = SequenceNumber(after.0.saturating_add(1)).max(state.contiguous_from);
     if first > state.progress.last_change {
         return Ok(Vec::new());
     }

@@ -33,6 +33,25 @@ impl LogSize {
         std::mem::replace(&mut self.marks, kept).into_keys().collect()
     }
 
+    /// The records from `first` to `last` are gone. Returns the marks that are needed no more: all among them but the
+    /// outer two, which bound the sizes of the neighbouring records.
+    pub(crate) fn trim_gap(&mut self, first: SequenceNumber, last: SequenceNumber) -> Vec<SequenceNumber> {
+        let mut inner: Vec<SequenceNumber> =
+            self.marks.range(first..=last).skip(1).map(|(record, _)| *record).collect();
+        inner.pop();
+        for record in &inner {
+            self.marks.remove(record);
+        }
+        inner
+    }
+
+    /// Bytes of the records from `first` to `last`, at most a mark too many at each end.
+    pub(crate) fn bytes_between(&self, first: SequenceNumber, last: SequenceNumber, written_bytes: u64) -> u64 {
+        let end = self.marks.range(last.next()..).next().map_or(written_bytes, |(_, before)| *before);
+        let start = self.marks.range(..=first).next_back().or(self.marks.first_key_value());
+        start.map_or(0, |(_, before)| end - before)
+    }
+
     /// Bytes kept, where so many were ever written.
     pub(crate) fn kept_bytes(&self, written_bytes: u64) -> u64 {
         self.marks.first_key_value().map_or(0, |(_, before)| written_bytes - before)

@@ -9,6 +9,7 @@
 
 use super::{Checked, hex, without_header};
 use crate::{
+    change_log,
     global_indexes::{
         Backfill, IndexFeed,
         entry::{self, Entry},
@@ -83,7 +84,7 @@ impl<'s> Source<'s> {
         let (Some(index), Some(feed)) = (table.global_index_by_id(index), state.parts.feeds.get(index)) else {
             return Ok(None);
         };
-        let first = state.progress.first_change;
+        let first = change_log::contiguous_from(state);
         let last = state.progress.last_change;
         let position = |receiver: &Stored<'_>| {
             let position = receiver.state.parts.received.position(state.tokens()).unwrap_or(feed.begun);

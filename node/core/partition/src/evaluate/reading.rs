@@ -9,7 +9,7 @@ use crate::{
     reply::{Refusal, Reply},
     rows::ReadError,
     state::PartitionState,
-    streams::stream_bytes,
+    streams::stream_quota_used,
 };
 use bytes::Bytes;
 use stator_catalog::TableDescription;
@@ -118,7 +118,7 @@ impl<'a> Reading<'a> {
     pub fn check_change_log_room(&self) -> Result<(), Refusal> {
         let state = self.base.state;
         state.parts.check_room(&state.change_log())?;
-        if stream_bytes(state) >= self.base.stream_quota_bytes { Err(Refusal::StreamFull) } else { Ok(()) }
+        if stream_quota_used(state) >= self.base.stream_quota_bytes { Err(Refusal::StreamFull) } else { Ok(()) }
     }
 
     pub fn last_timestamp(&self) -> Timestamp {

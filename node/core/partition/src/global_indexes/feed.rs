@@ -95,7 +95,7 @@ fn read(
     let Some(index) = table.global_index_by_id(asked.index) else { return Ok(Err(gone())) };
     let Some(feed) = state.parts.feeds.get(index.id) else { return Ok(Err(gone())) };
     let after = asked.after.unwrap_or(feed.cursor);
-    if after < feed.cursor || after.next() < state.progress.first_change {
+    if after < feed.cursor || after.next() < state.contiguous_from {
         // The asker's place is that of an earlier leader; the cursor is beyond it.
         return Ok(Err(Refusal::Invalid("the feed has gone on from there".to_owned())));
     }

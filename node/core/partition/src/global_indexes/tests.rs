@@ -1,6 +1,7 @@
 //! Both ends with everything between them that can go wrong, against the projection of the items.
 
 mod comparison;
+mod disabled_streams;
 mod ends;
 mod receiving;
 mod search;

@@ -55,9 +55,16 @@ impl PartitionState {
     }
 }
 
-/// Bytes of the change records that a partition keeps while a stream has shards in it, up to 1 MiB too many.
+/// Bytes of the records in a partition's listed shards, up to about 2 MiB too many for each stream.
 pub fn stream_bytes(state: &PartitionState) -> u64 {
-    if state.has_streams() { state.change_log_bytes() } else { 0 }
+    let log = state.change_log();
+    state.parts.streams.ranges(state.last_change()).map(|(first, last)| log.bytes_between(first, last)).sum()
+}
+
+/// The bytes that count against the stream quota: none unless a stream is enabled, as only then writes add to them.
+pub fn stream_quota_used(state: &PartitionState) -> u64 {
+    let is_open = |lineage: &Lineage| lineage.shards().last().is_some_and(|shard| shard.closed.is_none());
+    if state.parts.streams.0.values().any(is_open) { stream_bytes(state) } else { 0 }
 }
 
 fn is_roll_due(shard: &Shard, roll_before_ms: u64, progress: &Progress) -> bool {
@@ -68,6 +75,15 @@ fn is_roll_due(shard: &Shard, roll_before_ms: u64, progress: &Progress) -> bool 
 impl Streams {
     pub(crate) fn get(&self, stream: StreamLabel) -> Option<&Lineage> {
         self.0.get(&stream)
+    }
+
+    /// The first and last record of each stream that has any. A shard starts right after its parent.
+    pub(crate) fn ranges(&self, last_change: SequenceNumber) -> impl Iterator<Item = (SequenceNumber, SequenceNumber)> {
+        self.0.values().filter_map(move |lineage| {
+            let first = lineage.shards().first()?.starting;
+            let last = lineage.shards().last()?.closed.map_or(last_change, |closed| closed.ending);
+            (first <= last).then_some((first, last))
+        })
     }
 
     fn close_stream(&mut self, label: StreamLabel, at: &mut Applying<'_>) {
@@ -85,6 +101,7 @@ impl Streams {
 
 impl Part for Streams {
     const TAGS: &'static [u8] = &[tag::STREAM];
+    const HAS_CURSOR: bool = false;
     type Change = KeepStreams;
     type InFlight = ();
     type Read = Streams;
