@@ -18,6 +18,7 @@ from botocore.exceptions import ClientError
 import cluster as clusters
 from cluster import DEGRADED, wait_until
 from test_backup_commands import stator
+from test_streams import streams_client
 from test_triggers import create_table
 
 MIB = 1 << 20
@@ -111,5 +112,34 @@ def test_only_a_stream_with_images_reaches_the_quota_and_the_status_names_it(tmp
         client.delete_table(TableName="images")
         wait_until(lambda: node.ask("status")["streams"]["deleted_tables_bytes"] >= 4 * MIB, what="the deletion")
         assert "of it for deleted tables" in stator(node, "status")
+    finally:
+        cluster.kill()
+
+
+def test_too_many_deleted_tables_lose_their_streams_empty_ones_first(tmp_path):
+    cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--tables-max", "2"))
+    try:
+        client, streams = cluster.client(), streams_client(cluster)
+
+        def create_and_delete(table, has_record):
+            create_table(client, table, StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})
+            if has_record:
+                client.put_item(TableName=table, Item=KEYS[0])
+            client.delete_table(TableName=table)
+            wait_until(lambda: not client.list_tables()["TableNames"], what="the deletion")
+
+        def wait_for_streams(*tables):
+            def listed():
+                return {stream["TableName"] for stream in streams.list_streams()["Streams"]}
+
+            wait_until(lambda: listed() == set(tables), what=f"only the streams of {tables}")
+            return cluster.metric("stator_streams_deleted_tables_evicted_total")
+
+        for table in ["oldest", "empty", "newer"]:
+            create_and_delete(table, has_record=table != "empty")
+        assert wait_for_streams("oldest", "newer") == 0
+        create_and_delete("newest", has_record=True)
+        assert wait_for_streams("newer", "newest") == 1
+        assert "dropping the stream records of a deleted table" in cluster.nodes[0].log.read_text()
     finally:
         cluster.kill()

@@ -1,6 +1,7 @@
 //! What one node does for the whole cluster: the one that leads the catalog.
 //!
 //! - `lifecycle`: tables, indexes, time to live and event source mappings on their way,
+//! - `deleted_tables`: bounds the number of deleted tables that keep their streams,
 //! - `placement`: replicas and leaders move,
 //! - `scaling`: Application Auto Scaling,
 //! - `replicas`: tables in several regions,
@@ -18,6 +19,7 @@
 
 mod anti_entropy;
 mod archive;
+mod deleted_tables;
 pub mod exports;
 mod imports;
 mod job;
@@ -45,6 +47,7 @@ pub fn start(
     registry: &mut Registry,
 ) {
     node.run("tables", lifecycle::Lifecycle::new(node, settings).run());
+    node.run("deleted tables", deleted_tables::DeletedTables::new(node, settings, registry).run());
     node.run("placement", placement::Placement::new(node, settings, registry).run());
     node.run("replicas", replicas::Replicas::new(node, settings, registry).run());
     node.run("scaling", scaling::AutoScaling::new(node, settings).run());

@@ -14,6 +14,8 @@ pub struct Settings {
     pub moves_max: usize,
     /// How long a change of members may go without progress before it is reversed. Default one hour.
     pub move_stall_timeout: Duration,
+    /// How many deleted tables may keep their streams.
+    pub deleted_tables_max: u64,
     pub anti_entropy: AntiEntropySettings,
 }
 
@@ -24,6 +26,7 @@ impl Default for Settings {
             scaling_look_every: Duration::from_secs(60),
             moves_max: 8,
             move_stall_timeout: ClusterView::default().stall_timeout,
+            deleted_tables_max: 1_000,
             anti_entropy: AntiEntropySettings::default(),
         }
     }

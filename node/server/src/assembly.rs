@@ -105,6 +105,7 @@ impl NodeSettings {
         settings.cluster.tables_max = self.tables_max;
         settings.cluster.time_to_live_at_any_time = self.ttl_changes == TtlChanges::Unlimited;
         settings.controllers.anti_entropy = self.anti_entropy;
+        settings.controllers.deleted_tables_max = self.tables_max.unwrap_or(settings.controllers.deleted_tables_max);
         settings.consumers.policies_are_enforced = self.authentication == Authentication::Verify;
         settings.replica.request_tokens_bytes_max = as_usize(self.memory_budget().request_tokens);
         settings.cluster.forwarded_bytes_max = as_usize(self.memory_budget().forwarded);

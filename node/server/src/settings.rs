@@ -239,7 +239,8 @@ pub struct StartSettings {
     /// Partitions of a new table [default: as many as DynamoDB would give it, on one node 1]
     #[arg(long, env = "STATOR_PARTITIONS", value_name = "COUNT", help_heading = "Data", value_parser = clap::value_parser!(u64).range(1..=1024))]
     pub partitions: Option<u64>,
-    /// Most tables of the cluster; give all nodes the same [default: 2500, as DynamoDB]
+    /// Most tables of the cluster, and most deleted tables that keep their streams; give all nodes the same
+    /// [default: 2500, as DynamoDB, and 1000]
     #[arg(long, env = "STATOR_TABLES_MAX", value_name = "COUNT", help_heading = "Data", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub tables_max: Option<u64>,
 

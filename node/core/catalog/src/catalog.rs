@@ -70,7 +70,8 @@ pub struct Catalog {
     pub(crate) access_keys: AccessKeys,
     /// Outcomes of the latest [`Change::Once`](crate::Change::Once), the oldest first.
     pub(crate) recent_outcomes: VecDeque<(ChangeId, Outcome)>,
-    pub(crate) deleted_tables: BTreeMap<TableId, DeletedTable>,
+    /// Deleted tables whose streams can still be read.
+    pub deleted_tables: BTreeMap<TableId, DeletedTable>,
     pub(crate) functions: Functions,
     /// The description that `$LATEST` had when the last version was published, if that version got another one.
     pub(crate) latest_descriptions: BTreeMap<crate::FunctionId, String>,

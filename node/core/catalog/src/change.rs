@@ -170,7 +170,7 @@ pub enum Change {
     /// Removes the streams of a table, which may be deleted, that were disabled a day before `now_ms`.
     ForgetStreams {
         table: TableId,
-        /// Not the stamp's time, as the leader's wall clock may be wrong.
+        /// Not the stamp's time, as the leader's wall clock may be wrong. `u64::MAX` removes a deleted table early.
         now_ms: u64,
     },
     /// Application Auto Scaling.

@@ -1,0 +1,169 @@
+//! Bounds the number of deleted tables that keep their streams, because each keeps its partitions in memory for a day.
+//!
+//! Above the limit, tables whose streams have no records go first, then those that were deleted longest ago. A table
+//! with an event source mapping always stays.
+
+use crate::{lifecycle::tell_all, settings::Settings};
+use futures::future::join_all;
+use prometheus_client::{
+    metrics::{counter::Counter, gauge::Gauge},
+    registry::Registry,
+};
+use stator_catalog::{Catalog, Change, DeletedTable, TableDescription};
+use stator_changelog::Shard;
+use stator_cluster::Node;
+use stator_environment::Register;
+use stator_item::TableId;
+use stator_partition::{Refusal, streams::ShowShards};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// Tables that are asked, or removed, at once.
+const CONCURRENCY: usize = 64;
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(crate) struct DeletedTables {
+    node: Arc<Node>,
+    look_every: Duration,
+    limit: usize,
+    /// Whether a table's streams have records. Each is asked only once, as a deleted table gets no new ones.
+    has_records: BTreeMap<TableId, bool>,
+    kept: Gauge,
+    evicted: Counter,
+}
+
+impl DeletedTables {
+    pub fn new(node: &Arc<Node>, settings: &Settings, registry: &mut Registry) -> DeletedTables {
+        let registry = registry.sub_registry_with_prefix("stator_streams");
+        DeletedTables {
+            node: node.clone(),
+            look_every: settings.look_every,
+            limit: usize::try_from(settings.deleted_tables_max).unwrap_or(usize::MAX),
+            has_records: BTreeMap::new(),
+            kept: registry.metric("deleted_tables", "Deleted tables whose streams can still be read"),
+            evicted: registry.metric(
+                "deleted_tables_evicted",
+                "Deleted tables whose stream records were dropped early, because too many such tables were kept",
+            ),
+        }
+    }
+
+    /// Runs for as long as the node does; removes tables only while this node leads the catalog.
+    pub async fn run(mut self) {
+        loop {
+            self.node.environment().sleep(self.look_every).await;
+            let catalog = self.node.catalog();
+            self.kept.set(i64::try_from(catalog.deleted_tables.len()).unwrap_or(i64::MAX));
+            self.has_records.retain(|table, _| catalog.deleted_tables.contains_key(table));
+            let excess = catalog.deleted_tables.len().saturating_sub(self.limit);
+            if excess > 0 && self.node.leads_catalog() {
+                let tables = self.choose(&catalog, excess).await;
+                for chunk in tables.chunks(CONCURRENCY) {
+                    join_all(chunk.iter().map(|table| self.remove(table))).await;
+                }
+            }
+        }
+    }
+
+    /// At most `count` tables to remove.
+    async fn choose(&mut self, catalog: &Catalog, count: usize) -> Vec<Arc<TableDescription>> {
+        let mut tables = removable(catalog);
+        let unknown: Vec<Arc<TableDescription>> =
+            tables.iter().filter(|table| !self.has_records.contains_key(&table.id)).cloned().collect();
+        for chunk in unknown.chunks(CONCURRENCY) {
+            let answers = join_all(chunk.iter().map(|table| has_records(&self.node, table))).await;
+            for (table, answer) in chunk.iter().zip(answers) {
+                // A partition that does not answer may have records.
+                self.has_records.insert(table.id, answer.unwrap_or(true));
+            }
+        }
+        // The sort is stable, so the oldest stay first among equals.
+        tables.sort_by_key(|table| self.has_records.get(&table.id).copied());
+        tables.truncate(count);
+        tables
+    }
+
+    async fn remove(&self, table: &TableDescription) {
+        // Reported first, because a change that times out may still be made.
+        if self.has_records.get(&table.id) == Some(&false) {
+            tracing::info!(table = %table.name, limit = self.limit,
+                "removing the empty streams of a deleted table early, because too many deleted tables have streams");
+        } else {
+            self.evicted.inc();
+            tracing::warn!(table = %table.name, limit = self.limit,
+                "dropping the stream records of a deleted table early; raise --tables-max to keep more such tables");
+        }
+        let change = Change::ForgetStreams { table: table.id, now_ms: u64::MAX };
+        if let Err(error) = self.node.change(change, self.node.deadline(CHANGE_TIMEOUT)).await {
+            tracing::debug!(table = %table.name, %error, "the streams of a deleted table are not removed yet");
+        }
+    }
+}
+
+/// The deleted tables without event source mappings, in the order of their deletion. They cannot get a mapping any more.
+fn removable(catalog: &Catalog) -> Vec<Arc<TableDescription>> {
+    let mapped: BTreeSet<TableId> = catalog.mappings().iter().map(|mapping| mapping.table).collect();
+    let mut tables: Vec<&DeletedTable> =
+        catalog.deleted_tables.values().filter(|table| !mapped.contains(&table.description.id)).collect();
+    tables.sort_by_key(|table| table.deleted_ms);
+    tables.into_iter().map(|table| table.description.clone()).collect()
+}
+
+async fn has_records(node: &Node, table: &TableDescription) -> Result<bool, Refusal> {
+    for stream in &table.streams {
+        let show = ShowShards { stream: stream.label, after: None, shards_max: u64::MAX };
+        let shards: Vec<Shard> = tell_all(node, table.id, &show).await?.into_iter().flatten().flatten().collect();
+        if shards.iter().any(|shard| shard.closed.is_none_or(|closed| shard.starting <= closed.ending)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use stator_catalog::{
+        BillingSpec, ClusterIdentity, MappingChange, MappingId, MappingSettings, NodeInfo, Secret, Stamp,
+        StartingPosition, StreamView, TableSpec, Throughput,
+    };
+
+    fn make(catalog: &mut Catalog, now_ms: u64, change: Change) {
+        catalog.step(change, &Stamp { now_ms }).unwrap();
+    }
+
+    #[test]
+    fn deleted_tables_are_removable_oldest_first_unless_they_have_a_mapping() {
+        let (mut catalog, authority) = (Catalog::default(), Secret("ca".into()));
+        let identity = ClusterIdentity { cluster_id: 7, region: "here".into(), account_id: "0".into(), authority };
+        let node = NodeInfo { directory: 1, start_counter: 1, format: 1, ..NodeInfo::default() };
+        make(&mut catalog, 1, Change::InitCluster { identity, node });
+        for (name, deleted_ms) in [("newer", 30), ("mapped", 10), ("older", 20)] {
+            let billing = BillingSpec::Provisioned { throughput: Throughput { read_units: 5, write_units: 5 } };
+            let table =
+                Box::new(TableSpec { stream: Some(StreamView::KeysOnly), ..TableSpec::plain(name, "pk", billing) });
+            make(&mut catalog, 1, Change::CreateTable { table, partitions: None, tables_max: None, avoid: Vec::new() });
+            let table = catalog.table(name).unwrap().clone();
+            make(&mut catalog, 1, Change::TableReady { id: table.id, version: table.version });
+            if name == "mapped" {
+                let mapping = MappingChange::Create {
+                    id: MappingId(1),
+                    table: table.id,
+                    stream: table.streams[0].label,
+                    starting: StartingPosition::Latest,
+                    settings: MappingSettings::new("arn:aws:lambda:here:0:function:f".to_owned()),
+                    enabled: false,
+                    tags: BTreeMap::new(),
+                };
+                make(&mut catalog, 1, Change::Mapping(Box::new(mapping)));
+            }
+            make(&mut catalog, deleted_ms, Change::DeleteTable { name: name.to_owned() });
+            make(&mut catalog, deleted_ms, Change::TableDeleted { id: table.id });
+        }
+        let names: Vec<String> = removable(&catalog).iter().map(|table| table.name.clone()).collect();
+        assert_eq!(names, ["older", "newer"]);
+    }
+}
