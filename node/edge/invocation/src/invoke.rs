@@ -89,7 +89,13 @@ impl Functions {
         reply.await.unwrap_or_else(|_| Err(LambdaError::internal()))
     }
 
-    async fn run_here(&self, function: &Function, qualifier: Option<&str>, event: Event) -> Result<Ran, LambdaError> {
+    /// Calls a function with an event. Dropping the future ends the call and its instance.
+    pub(crate) async fn run_here(
+        &self,
+        function: &Function,
+        qualifier: Option<&str>,
+        event: Event,
+    ) -> Result<Ran, LambdaError> {
         let owner = self.owner()?;
         let (number, version) = self.choose(function, qualifier)?;
         let catalog = self.tables.catalog();

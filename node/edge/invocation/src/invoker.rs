@@ -7,6 +7,7 @@ use stator_environment::BoxFuture;
 /// Calls functions. Two real users: the service that runs them, and the simulation's closures.
 pub trait Invoker: Send + Sync + 'static {
     /// Calls a function, an ARN that may name a version or alias, and waits for its answer. `hops`: calls in a row, this one included.
+    /// Dropping the future ends the call.
     fn invoke<'a>(
         &'a self,
         function: &'a str,

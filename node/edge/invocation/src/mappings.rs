@@ -1,7 +1,7 @@
 //! Event source mappings: the requests that create and change them, and the calls of functions for them.
 
 use crate::{
-    functions::Functions,
+    functions::{Functions, forget_deleted},
     invoke::Event,
     invoker::{InvokeError, Invoked, Invoker},
 };
@@ -74,15 +74,16 @@ impl Functions {
         }
     }
 
-    /// Calls a function for a trigger.
+    /// Calls a function for a trigger. Dropping the future ends the call, so it cannot overlap with the next leader's.
     async fn call(&self, arn: &str, payload: Bytes, hops: u8) -> Result<Invoked, InvokeError> {
         let reference = FunctionReference::parse(arn).ok_or(InvokeError::NoSuchFunction)?;
         let function = self.known(&reference, self.deadline(FIND_WAIT_MAX)).await.map_err(not_called)?;
         let behind = hops.saturating_sub(1);
         let (request_id, trace_id) = (self.new_request_id(), lineage::with_hops(&self.new_trace(), arn, behind));
         let event = Event { request_id, payload, trace_id, client_context: None };
-        let ran = self.run(function, reference.qualifier, event).await.map_err(not_called)?;
-        Ok(match ran.invoked.outcome {
+        let ran = self.run_here(&function, reference.qualifier.as_deref(), event).await;
+        forget_deleted(self, &function.name);
+        Ok(match ran.map_err(not_called)?.invoked.outcome {
             Ended::Answered { payload } => Invoked::Answered(payload),
             Ended::Failed { payload, .. } => Invoked::Failed { error: payload },
         })

@@ -35,6 +35,8 @@ const UNSAFE: &str = "nodejs18.x";
 #[derive(Default)]
 struct Echo {
     runs: AtomicUsize,
+    /// Each call with the event `"hang"` holds a clone, and never returns.
+    hanging: Arc<()>,
 }
 
 impl Runs for Echo {
@@ -43,7 +45,13 @@ impl Runs for Echo {
         let payload = invocation.payload;
         let outcome = match &payload[..] {
             b"\"never\"" => return Box::pin(async { Err(RunError::NoRoom) }),
-            b"\"hang\"" => return Box::pin(std::future::pending()),
+            b"\"hang\"" => {
+                let held = self.hanging.clone();
+                return Box::pin(async move {
+                    let _held = held;
+                    std::future::pending().await
+                });
+            }
             text if text == b"\"fail\"" || text.starts_with(b"[\"fail\"") => {
                 let payload = Bytes::from_static(b"{\"errorType\":\"Any\"}");
                 Outcome::Failed { kind: FailureKind::Unhandled, payload }
@@ -70,6 +78,7 @@ pub struct Node {
     pub client: Client,
     pub registry: Registry,
     echo: Arc<Echo>,
+    invoker: Arc<dyn stator_invocation::Invoker>,
     tasks: Vec<stator_environment::Task>,
 }
 
@@ -99,9 +108,10 @@ impl Node {
         let mut registry = Registry::default();
         let functions = Functions::new(parts, &mut registry);
         let tasks = functions.begin();
+        let invoker = functions.clone();
         let edge = Edge::serve(world, Some(functions), open(), Port::Clients(None)).await;
         let client = Client::connect(&edge).await;
-        Node { edge, client, registry, echo, tasks }
+        Node { edge, client, registry, echo, invoker, tasks }
     }
 
     /// How many calls have reached a function.
@@ -166,6 +176,24 @@ impl Node {
         })
         .await
     }
+}
+
+#[tokio::test]
+async fn dropping_a_mappings_call_ends_the_execution() {
+    let mut node = Node::start().await;
+    node.create("slow", json!({})).await;
+    let deadline = Deadline(Environment::system().clock.elapsed() + Duration::from_secs(600));
+    let hanging = || Arc::strong_count(&node.echo.hanging) - 1;
+    let has_started = async {
+        while hanging() == 0 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::select! {
+        outcome = node.invoker.invoke("slow", Bytes::from_static(b"\"hang\""), 1, deadline) => panic!("{outcome:?}"),
+        () = has_started => {}
+    }
+    assert_eq!(hanging(), 0);
 }
 
 pub fn request(method: &str, path: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
