@@ -67,10 +67,19 @@ async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer
             None => Answer::NotLeader { leader: None },
         },
         Message::HandOver { partition, to } => match host.group(partition) {
+            Some(_) if !may_hand_over(host, partition) => {
+                Answer::Failed("event source mappings are finishing their calls; retry later".to_owned())
+            }
             Some(group) => hand_over(&group, to, ANSWER_MAX).await,
             None => Answer::NotLeader { leader: None },
         },
     }
+}
+
+/// Asks the partition's event source mappings to pause, and returns whether they have finished their calls.
+fn may_hand_over(host: &Host, partition: PartitionId) -> bool {
+    let now = host.parts.environment.clock.elapsed();
+    host.replica(partition).is_none_or(|replica| replica.handover.request(replica.leadership().term, now))
 }
 
 /// What runs on this node.

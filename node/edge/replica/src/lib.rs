@@ -6,6 +6,7 @@
 
 mod backlogs;
 mod check;
+mod handover;
 mod leader;
 mod machine;
 mod mailbox;
@@ -28,6 +29,7 @@ mod watchers;
 
 pub use backlogs::{Backlog, Backlogs};
 pub use check::{Stored, StoredIndex, check_stored, check_stored_indexes, stored_partitions};
+pub use handover::{HandoverGate, HandoverGuard};
 pub use metering::{CapacityRequest, ConsumedHalves, Meters, Throttling};
 pub use metrics::Metrics;
 pub use pass::Pass;

@@ -2,6 +2,7 @@
 
 use crate::{
     backlogs::Backlogs,
+    handover::HandoverGate,
     leader::Leader,
     machine::Machine,
     mailbox::Waiting,
@@ -81,6 +82,8 @@ pub struct Replica {
     mailbox: Mutex<Option<mpsc::Sender<Waiting>>>,
     /// The backlogs of the consumers of its changes, while it leads.
     pub backlogs: Backlogs,
+    /// Delays planned transfers of its leadership while functions are being called.
+    pub handover: HandoverGate,
 }
 
 impl Replica {
@@ -101,7 +104,14 @@ impl Replica {
         parts.environment.tasks.spawn("leader", Box::pin(leader.run()));
         let leadership = group.leadership();
         let mailbox = Mutex::new(Some(sender));
-        Ok(Replica { shared, group, leadership, mailbox, backlogs: Backlogs::default() })
+        Ok(Replica {
+            shared,
+            group,
+            leadership,
+            mailbox,
+            backlogs: Backlogs::default(),
+            handover: HandoverGate::default(),
+        })
     }
 
     /// The replica's Raft group, for changes of members and leaders.
