@@ -3,6 +3,7 @@
 //!
 //! Guarantees: the partition accepts positions only from the newest session, by its number. So a slow former session changes nothing.
 
+mod calls;
 mod mapped;
 mod metrics;
 mod permission;
@@ -13,6 +14,7 @@ use crate::{
     runner::{Consumer, Led},
     settings::Settings,
 };
+use calls::CallLimit;
 use mapped::MappedPartition;
 use metrics::{TriggerMetrics, tell_ages};
 use prometheus_client::registry::Registry;
@@ -29,10 +31,7 @@ use std::{
         atomic::{AtomicUsize, Ordering},
     },
 };
-use tokio::sync::Semaphore;
 
-/// Most calls of functions that a node's sessions wait for at once.
-const CALLS_MAX: usize = 256;
 /// Bytes of records that the sessions of a node keep in memory. Above it, a session reads on only when it has none left.
 const KEPT_BYTES_MAX: usize = 256 << 20;
 
@@ -44,7 +43,7 @@ pub(crate) struct Triggers {
     policies_are_enforced: bool,
     /// The clock for the age of records. It ignores sudden changes of the wall clock, which would discard records.
     age: Age,
-    calls: Semaphore,
+    calls: CallLimit,
     kept_bytes: AtomicUsize,
 }
 
@@ -64,7 +63,7 @@ impl Triggers {
             metrics,
             policies_are_enforced: settings.policies_are_enforced,
             age: Age::new(node.environment().clock.clone()),
-            calls: Semaphore::new(CALLS_MAX),
+            calls: CallLimit::default(),
             kept_bytes: AtomicUsize::new(0),
         })
     }

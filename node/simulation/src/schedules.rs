@@ -306,7 +306,13 @@ schedules! {
     OWN_DESTINATION = "own-destination", triggers::own_destination;
     /// A leader dies in the middle of a long backlog; many triggers save their positions through a short queue.
     SAVED_POSITIONS = "saved-positions", triggers::saved_positions;
-    /// More lanes have records than a node makes calls at once.
+    /// A mapping reaches a partition before its stream does, and still gets all records.
+    MAPPING_BEFORE_STREAM = "mapping-before-stream", triggers::mapping_before_stream;
+    /// A planned transfer of leadership waits for a slow call, so no call is repeated.
+    CALL_DELAYS_HANDOVER = "call-delays-handover", triggers::call_delays_handover;
+    /// A leader is cut off during a slow call. It ends the call and starts no other.
+    CALL_OF_ISOLATED_LEADER = "call-of-isolated-leader", triggers::call_of_isolated_leader;
+    /// More lanes have records than a node makes calls at once. A healthy function is still called.
     MANY_CALLS = "many-calls", triggers::many_calls;
     /// Shards are closed and dropped, while the clock jumps ahead.
     AGES_OF_SHARDS = "ages-of-shards", consumers::ages_of_shards;

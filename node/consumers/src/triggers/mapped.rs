@@ -6,7 +6,11 @@ use super::{
 };
 use crate::runner::Led;
 use stator_catalog::{Mapping, MappingId, MappingState};
-use stator_partition::triggers::{ShowTrigger, Trigger, TriggerChange};
+use stator_changelog::SequenceNumber;
+use stator_partition::{
+    streams::ShowShards,
+    triggers::{ShowTrigger, Trigger, TriggerChange, TriggerPosition},
+};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::watch;
 
@@ -65,6 +69,25 @@ impl<'a> MappedPartition<'a> {
             self.change(TriggerChange::Rest { mapping: self.mapping }).await?;
         }
         Ok(SessionEnd::Settled)
+    }
+
+    /// Moves a position that has no shard to the first shard with later records, if there is one.
+    ///
+    /// A mapping can reach a partition before its new stream does, and then starts without a shard. The catalog changes
+    /// once all partitions have the stream, which starts a new session.
+    pub async fn first_unread_shard(
+        &self,
+        mapping: &Mapping,
+        session: u64,
+        position: TriggerPosition,
+    ) -> Result<TriggerPosition, SessionError> {
+        let shards = self.led.ask(ShowShards { stream: mapping.stream, after: None, shards_max: u64::MAX }).await?;
+        let unread = shards.iter().find(|shard| shard.closed.is_none_or(|closed| closed.ending > position.done));
+        let Some(shard) = unread else { return Ok(position) };
+        let done = SequenceNumber(shard.starting.0.saturating_sub(1)).max(position.done);
+        let position = TriggerPosition::at(Some(shard.id), done);
+        self.change(TriggerChange::Move { mapping: mapping.id, session, position: Box::new(position.clone()) }).await?;
+        Ok(position)
     }
 
     /// The partition's state of the mapping.

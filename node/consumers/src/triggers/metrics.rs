@@ -1,15 +1,16 @@
 //! Metrics of triggers, beside the lag that all consumers have.
 
-use super::{Triggers, function_name};
+use super::{Triggers, function_name, telling::TellError};
 use crate::runner::Consumer;
 use prometheus_client::{
     encoding::EncodeLabelSet,
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,
 };
-use stator_catalog::MappingId;
+use stator_catalog::{Mapping, MappingId};
 use stator_cluster::Node;
 use stator_environment::Register;
+use stator_trigger::Discard;
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::AtomicU64},
@@ -31,6 +32,8 @@ pub(super) struct TriggerMetrics {
     pub failures: Counter,
     pub records_discarded: Counter,
     pub records_lost: Counter,
+    windows_discarded: Counter,
+    windows_lost: Counter,
 }
 
 impl TriggerMetrics {
@@ -48,7 +51,30 @@ impl TriggerMetrics {
                 "Records that event source mappings gave up, as they were too old or failed too often",
             ),
             records_lost: registry.metric("records_lost", "Discarded records that the destination did not take either"),
+            windows_discarded: registry.metric("windows_discarded", "Tumbling windows whose final call was given up"),
+            windows_lost: registry.metric("windows_lost", "Discarded windows that the destination did not take either"),
         }
+    }
+
+    /// Counts and logs a discard. `error` says why the destination did not take it.
+    pub fn record_discard(&self, mapping: &Mapping, discard: &Discard, error: Option<&TellError>) {
+        let (records, windows) = (discard.records.len() as u64, u64::from(discard.window.is_some()));
+        self.records_discarded.inc_by(records);
+        self.windows_discarded.inc_by(windows);
+        if error.is_some() {
+            self.records_lost.inc_by(records);
+            self.windows_lost.inc_by(windows);
+        }
+        let destination = match (error, &mapping.settings.on_failure) {
+            (Some(error), _) => format!("failed: {error}"),
+            (None, Some(_)) => "notified".to_owned(),
+            (None, None) => "none".to_owned(),
+        };
+        let first = discard.records.first().map(|record| record.sequence.to_string());
+        tracing::warn!(mapping = %mapping.id, function = function_name(&mapping.settings.function),
+            shard = %discard.shard, first = first.as_deref(), records, windows,
+            condition = discard.condition.name(), %destination,
+            "an event source mapping discarded records or a window's state");
     }
 }
 

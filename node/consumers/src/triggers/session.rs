@@ -1,23 +1,24 @@
 //! Brings a stream's records to a function. A session lasts until the partition's term ends, or the mapping changes.
 
-use super::{Kept, Triggers, mapped::MappedPartition, permission::Permission, telling};
+use super::{
+    Kept, Triggers, calls::Caller, function_name, mapped::MappedPartition, permission::Permission, telling::TellError,
+};
 use futures::stream::{FuturesUnordered, StreamExt};
 use stator_api::arn::Owner;
-use stator_catalog::{Change, Mapping, MappingChange, ProcessingResult};
+use stator_catalog::{Change, FunctionId, Mapping, MappingChange, ProcessingResult};
 use stator_changelog::{SequenceNumber, ShardId};
 use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
-use stator_invocation::{InvokeError, Invoked};
+use stator_invocation::InvokeError;
 use stator_partition::{
     Ask, Refusal,
     streams::{ReadShard, ShardRecords, ShowShards},
     triggers::{TriggerChange, TriggerPosition},
 };
+use stator_replica::HandoverGuard;
 use stator_trigger::{Action, Answer, Batches, Discard, Filter, FilterError, Now, Source};
 use std::{sync::Arc, time::Duration};
 
-/// How long a call may take. A function has 900 seconds at most.
-const CALL_MAX: Duration = Duration::from_secs(960);
 /// The least time between two saves of the position, as each is an entry in the partition's log.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// The same while no record waits: then the position is small, and a crash should repeat next to nothing.
@@ -48,6 +49,8 @@ pub(crate) enum SessionError {
     Unknown,
     #[error("another session was opened")]
     Superseded,
+    #[error("the replica cannot confirm that it still leads")]
+    LeadershipLost,
     #[error("the stream is not known here")]
     NoStream,
     #[error("{0}")]
@@ -59,7 +62,8 @@ pub(crate) enum SessionError {
 /// An event that a session waits for.
 enum News {
     Called { lane: usize, answer: Answer },
-    Told { lane: usize, records: usize, is_taken: bool },
+    Told { lane: usize, discard: Discard, outcome: Result<(), TellError> },
+    LeadershipLost,
     Read(Result<Box<ShardRecords>, Refusal>),
     Saved { position: TriggerPosition, outcome: Result<(), Refusal> },
     ResultNoted,
@@ -76,6 +80,13 @@ pub(super) struct Session<'s, 'm> {
     at: &'s mut MappedPartition<'m>,
     mapping: Arc<Mapping>,
     source: Arc<Source>,
+    caller: Arc<Caller>,
+    /// The function to which the failed attempts belong; `None` if it did not exist when the session began.
+    function: Option<FunctionId>,
+    /// Held while a call is running or its result is not saved.
+    _handover: Option<HandoverGuard>,
+    /// Until then the session starts nothing, because a transfer of leadership is waiting.
+    paused_until: Option<Duration>,
     number: u64,
     shard: ShardId,
     batches: Batches,
@@ -108,13 +119,22 @@ impl Session<'_, '_> {
         let source = Arc::new(source(at, mapping)?);
         let filter = Arc::new(Filter::parse(mapping.settings.filters.iter().map(String::as_str))?);
         let settings = Arc::new(mapping.settings.clone());
+        let caller =
+            Arc::new(Caller::new(at.triggers.clone(), at.led.replica.clone(), mapping.clone(), source.clone()));
         let mut position = trigger.position;
+        if position.shard.is_none() {
+            position = at.first_unread_shard(mapping, number, position).await?;
+        }
         while let Some(shard) = position.shard {
             let place = (shard, position.clone());
             let batches = Batches::new(settings.clone(), filter.clone(), source.clone(), place);
             let mut session = Session {
                 mapping: mapping.clone(),
                 source: source.clone(),
+                caller: caller.clone(),
+                function: function_id(at.triggers, mapping),
+                _handover: None,
+                paused_until: None,
                 number,
                 shard,
                 batches,
@@ -158,14 +178,15 @@ impl Session<'_, '_> {
             if !self.at.led.is_led() {
                 return Ok(ShardEnd::Stopped);
             }
-            match self.at.current() {
-                None => return Ok(ShardEnd::Stopped),
-                Some(now) if !now.runs() || now.settings != self.mapping.settings => self.batches.stop(),
-                Some(_) => {}
-            }
+            let Some(current) = self.at.current() else { return Ok(ShardEnd::Stopped) };
+            self.follow(&current);
             let now = self.now();
-            for action in self.batches.poll(&now) {
-                self.act(action);
+            let replica = &self.at.led.replica;
+            self.paused_until = replica.handover.paused_until(replica.leadership().term, now.elapsed);
+            if self.paused_until.is_none() {
+                for action in self.batches.poll(&now) {
+                    self.act(action);
+                }
             }
             self.kept.set(self.batches.kept_bytes());
             self.at.led.note_backlog(self.batches.open_count() as u64, self.batches.oldest_ms());
@@ -182,19 +203,33 @@ impl Session<'_, '_> {
             if is_stopped && !is_ahead && !self.is_saving && save_due <= now.elapsed {
                 return Ok(ShardEnd::Stopped);
             }
+            let is_busy = self.batches.is_waiting() || self.batches.has_moved() || self.is_saving;
+            self._handover = is_busy.then(|| self.at.led.replica.handover.guard());
             if !self.wait(&now).await? {
                 return Ok(ShardEnd::Stopped);
             }
         }
     }
 
+    /// Follows changes of the mapping and of its function.
+    fn follow(&mut self, current: &Mapping) {
+        if !current.runs() || current.settings != self.mapping.settings {
+            self.batches.stop();
+        }
+        let function = function_id(self.at.triggers, current);
+        if function.is_some() && function != self.function {
+            self.function = function;
+            self.batches.reset_attempts();
+        }
+    }
+
     /// Waits for an event, or until a batch, a read, a save or a result is due. `false` if the catalog's copy is gone, as the node stops.
     async fn wait(&mut self, now: &Now) -> Result<bool, SessionError> {
+        let batch_due = self.paused_until.or_else(|| self.batches.wake_at(now));
         let save_due = (!self.is_saving && self.batches.has_moved()).then(|| self.save_due());
         let read_due = (self.read_after > now.elapsed).then_some(self.read_after);
         let again_due = (self.save_after > now.elapsed).then_some(self.save_after);
-        let due =
-            [self.batches.wake_at(now), save_due, read_due, again_due, self.result_due()].into_iter().flatten().min();
+        let due = [batch_due, save_due, read_due, again_due, self.result_due()].into_iter().flatten().min();
         let left = due.map(|due| due.saturating_sub(now.elapsed).max(Duration::from_millis(1)));
         let environment = self.at.triggers.node.environment().clone();
         tokio::select! {
@@ -211,29 +246,27 @@ impl Session<'_, '_> {
     }
 
     fn act(&mut self, action: Action) {
-        let (triggers, mapping) = (self.at.triggers.clone(), self.mapping.clone());
-        match action {
-            Action::Call { lane, event, hops, .. } => {
-                self.waiting.push(Box::pin(async move {
-                    let answer = call(&triggers, &mapping.settings.function, event, hops).await;
-                    News::Called { lane, answer }
-                }));
-            }
-            Action::Tell { lane, discard } => {
-                let source = self.source.clone();
-                let records = discard.records.len();
-                self.waiting.push(Box::pin(async move {
-                    let is_taken = tell(&triggers, &mapping, &source, &discard).await;
-                    News::Told { lane, records, is_taken }
-                }));
-            }
-        }
+        let caller = self.caller.clone();
+        self.waiting.push(Box::pin(async move {
+            let work = async {
+                match action {
+                    Action::Call { lane, event, hops, .. } => {
+                        News::Called { lane, answer: caller.call(event, hops).await }
+                    }
+                    Action::Tell { lane, discard } => {
+                        let outcome = caller.tell(&discard).await;
+                        News::Told { lane, discard, outcome }
+                    }
+                }
+            };
+            caller.while_leading(work).await.unwrap_or(News::LeadershipLost)
+        }));
     }
 
     /// Reads more records, if there are any and there is room for them.
     fn read(&mut self, now: &Now) {
         let Some((from, records_max)) = self.batches.wants().filter(|_| self.kept.may_grow()) else { return };
-        if self.is_reading || now.last_change < from || self.read_after > now.elapsed {
+        if self.is_reading || self.paused_until.is_some() || now.last_change < from || self.read_after > now.elapsed {
             return;
         }
         if self.is_denied() {
@@ -296,15 +329,20 @@ impl Session<'_, '_> {
                 self.result = Some(if is_answered { ProcessingResult::Ok } else { ProcessingResult::Problem });
                 self.batches.answered(lane, answer, &now);
             }
-            News::Told { lane, records, is_taken } => {
-                let is_lost = self.batches.told(lane, is_taken, &now);
-                if is_taken || is_lost {
-                    metrics.records_discarded.inc_by(records as u64);
+            News::Told { lane, discard, outcome } => {
+                // A destination that is part of a loop would refuse each retry, too.
+                let is_final = matches!(outcome, Ok(()) | Err(TellError::Invoke(InvokeError::Looped)));
+                let is_lost = self.batches.told(lane, is_final, &now);
+                if is_final || is_lost {
+                    metrics.record_discard(&self.mapping, &discard, outcome.as_ref().err());
+                } else if let Err(error) = outcome {
+                    tracing::debug!(mapping = %self.mapping.id, %error, "the destination of a trigger took nothing");
                 }
-                if is_lost {
-                    tracing::warn!(mapping = %self.mapping.id, records, "the destination of a trigger took nothing");
-                    metrics.records_lost.inc_by(records as u64);
-                }
+            }
+            News::LeadershipLost => {
+                tracing::info!(mapping = %self.mapping.id, shard = %self.shard,
+                    "ending the calls of an event source mapping: the partition's leader cannot reach a quorum");
+                return Err(SessionError::LeadershipLost);
             }
             News::Read(outcome) => {
                 self.is_reading = false;
@@ -362,6 +400,10 @@ impl Session<'_, '_> {
         };
         let (mapping, session) = (self.mapping.id, self.number);
         self.at.change(TriggerChange::Move { mapping, session, position: Box::new(position.clone()) }).await?;
+        // Shards follow each other without a gap, unless one expired before it was read.
+        let expired = position.done.0.saturating_sub(self.batches.taken().0);
+        self.at.triggers.metrics.records_discarded.inc_by(expired);
+        self.at.triggers.metrics.records_lost.inc_by(expired);
         Ok(position)
     }
 
@@ -405,41 +447,7 @@ fn source(at: &MappedPartition<'_>, mapping: &Mapping) -> Result<Source, Session
     Ok(Source::new(owner, (mapping.table, &mapping.table_name), mapping.stream, stream.1.view))
 }
 
-async fn call(triggers: &Triggers, function: &str, event: bytes::Bytes, hops: u8) -> Answer {
-    match invoke(triggers, function, event, hops).await {
-        Ok(Invoked::Answered(answer)) => Answer::Answered(answer),
-        Ok(Invoked::Failed { .. }) => Answer::Failed,
-        Err(InvokeError::Throttled) => Answer::Throttled,
-        Err(InvokeError::Looped) => Answer::Looped,
-        // Neither the log nor the mapping's result shall blame the function: the session ends meanwhile, and the next leader calls.
-        Err(InvokeError::Stopping) => {
-            triggers.node.environment().sleep(CALL_MAX).await;
-            Answer::NotCalled
-        }
-        Err(error @ (InvokeError::NoSuchFunction | InvokeError::Unavailable(_) | InvokeError::DeadlinePassed)) => {
-            tracing::warn!(function, %error, "a trigger's function could not be called");
-            Answer::NotCalled
-        }
-    }
-}
-
-/// Calls a function once one of the node's calls is free. Gives up after [`CALL_MAX`], even if the invoker does not.
-async fn invoke(triggers: &Triggers, function: &str, event: bytes::Bytes, hops: u8) -> Result<Invoked, InvokeError> {
-    let closed = |_| InvokeError::Stopping;
-    let _permit = triggers.calls.acquire().await.map_err(closed)?;
-    let environment = triggers.node.environment();
-    let called = triggers.invoker.invoke(function, event, hops, Deadline(environment.clock.elapsed() + CALL_MAX));
-    environment.timeout(CALL_MAX, called).await.unwrap_or(Err(InvokeError::DeadlinePassed))
-}
-
-/// Tells a mapping's destination about discarded records. Returns whether it took all of them.
-async fn tell(triggers: &Triggers, mapping: &Mapping, source: &Source, discard: &Discard) -> bool {
-    let telling = telling::Telling { triggers, mapping, source };
-    match telling.tell(discard, |function, event, hops| invoke(triggers, function, event, hops)).await {
-        Ok(()) => true,
-        Err(error) => {
-            tracing::debug!(mapping = %mapping.id, %error, "the destination of a trigger took nothing");
-            false
-        }
-    }
+fn function_id(triggers: &Triggers, mapping: &Mapping) -> Option<FunctionId> {
+    let catalog = triggers.node.catalog();
+    catalog.functions().get(function_name(&mapping.settings.function)).map(|function| function.id)
 }

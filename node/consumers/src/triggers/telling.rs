@@ -56,11 +56,10 @@ impl<'a> Telling<'a> {
         match &self.mapping.settings.on_failure {
             None => Ok(()),
             // The destination's own changes may have caused these records: telling it again would make an endless loop.
-            Some(_) if discard.hops() > HOPS_MAX => Ok(()),
+            Some(_) if discard.hops() > HOPS_MAX => Err(InvokeError::Looped.into()),
             Some(Destination::Function(function)) => {
                 match invoke(function, discard.event(telling), discard.hops().saturating_add(1)).await {
-                    // `Looped`: the destination is a part of a loop, which ends here.
-                    Ok(Invoked::Answered(_)) | Err(InvokeError::Looped) => Ok(()),
+                    Ok(Invoked::Answered(_)) => Ok(()),
                     Ok(Invoked::Failed { .. }) => Err(TellError::Failed),
                     Err(error) => Err(error.into()),
                 }

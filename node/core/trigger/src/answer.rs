@@ -1,8 +1,10 @@
 //! What a function's answer says of a batch (Lambda Developer Guide, "Configuring partial batch response"; "Tumbling windows").
 
+use crate::event::EVENT_BYTES_MAX;
 use bytes::Bytes;
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 use stator_changelog::SequenceNumber;
+use std::collections::BTreeMap;
 
 /// What came of a call.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -10,11 +12,10 @@ pub enum Answer {
     Answered(Bytes),
     /// The function failed: an error of its own, a timeout, a crash.
     Failed,
-    /// It may not be called as often.
-    Throttled,
     /// It is not called for these records: they come from a loop of functions.
     Looped,
-    /// It could not be called, which is not its fault.
+    /// The call was throttled or could not be made. It does not count against `MaximumRetryAttempts` (Lambda Developer
+    /// Guide, "Retain discarded records").
     NotCalled,
 }
 
@@ -50,19 +51,27 @@ pub fn judge(answer: &[u8], records: &[SequenceNumber], reading: Reading) -> Bat
     if !is_read || answer.iter().all(u8::is_ascii_whitespace) && reading.state == StateOfAnswer::None {
         return BatchOutcome::Done { up_to: records.len(), state: None };
     }
-    let Ok(answer) = serde_json::from_slice::<Value>(answer) else { return BatchOutcome::Failed };
+    let Ok(parsed) = serde_json::from_slice::<Value>(answer) else { return BatchOutcome::Failed };
     let state = match reading.state {
         StateOfAnswer::None => None,
-        StateOfAnswer::Required => match answer.get("state") {
-            Some(state @ Value::Object(_)) => Some(Bytes::from(state.to_string())),
-            _ => return BatchOutcome::Failed,
+        StateOfAnswer::Required => match window_state(answer) {
+            Some(state) => Some(state),
+            None => return BatchOutcome::Failed,
         },
     };
-    let failures = answer.get("batchItemFailures").filter(|_| reading.reports_failures);
+    let failures = parsed.get("batchItemFailures").filter(|_| reading.reports_failures);
     match first_failure(failures, records) {
         Some(up_to) => BatchOutcome::Done { up_to, state },
         None => BatchOutcome::Failed,
     }
+}
+
+/// The answer's `state`, byte for byte, because parsing would round its numbers. `None` if it is missing, is not an
+/// object, or does not fit in the next event.
+fn window_state(answer: &[u8]) -> Option<Bytes> {
+    let members: BTreeMap<String, &RawValue> = serde_json::from_slice(answer).ok()?;
+    let state = members.get("state")?.get();
+    (state.starts_with('{') && state.len() <= EVENT_BYTES_MAX).then(|| Bytes::copy_from_slice(state.as_bytes()))
 }
 
 /// The place of the first record that failed, the number of records if none did. `None`: it names something else.
@@ -128,9 +137,19 @@ mod tests {
     }
 
     #[test]
+    fn window_state_keeps_its_bytes_or_fails_the_call() {
+        let windowed = Reading { reports_failures: false, state: StateOfAnswer::Required };
+        let state = r#"{"sum": 51.248178375505404, "id": 123456789012345678901234567890}"#;
+        let kept = BatchOutcome::Done { up_to: 3, state: Some(state.into()) };
+        assert_eq!(judged(&format!(r#"{{"state": {state}}}"#), windowed), kept);
+        let too_large = format!(r#"{{"state": {{"x": "{}"}}}}"#, "x".repeat(EVENT_BYTES_MAX));
+        assert_eq!(judged(&too_large, windowed), BatchOutcome::Failed);
+    }
+
+    #[test]
     fn a_window_needs_its_state() {
         let windowed = Reading { reports_failures: true, state: StateOfAnswer::Required };
-        let state = Some(Bytes::from_static(br#"{"n":1}"#));
+        let state = Some(Bytes::from_static(br#"{"n": 1}"#));
         assert_eq!(judged(r#"{"state": {"n": 1}}"#, windowed), BatchOutcome::Done { up_to: 3, state: state.clone() });
         let partly = format!(r#"{{"state": {{"n": 1}}, "batchItemFailures": [{{"itemIdentifier": {}}}]}}"#, shown(5));
         assert_eq!(judged(&partly, windowed), BatchOutcome::Done { up_to: 1, state });

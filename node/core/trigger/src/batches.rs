@@ -16,7 +16,7 @@ use crate::{
     filter::Filter,
 };
 use bytes::Bytes;
-use lane::{Job, Lane, Phase, Piece, Queued, Work};
+use lane::{Job, Lane, Phase, Piece, Queued, WindowEnd, Work};
 use stator_catalog::{MappingSettings, STREAM_RETENTION_MS};
 use stator_changelog::{HOPS_MAX, SequenceNumber, ShardId};
 use stator_mutants::{Mutant, is};
@@ -29,9 +29,6 @@ const KEPT_BYTES_MAX: usize = 16 << 20;
 const KEPT_RECORDS: (usize, usize) = (1_000, 20_000);
 /// Most records of one read (AWS: GetRecords returns up to 1,000).
 const READ_RECORDS_MAX: u64 = 1_000;
-/// After a failure, at first and at most; jitter takes up to half of it away.
-const BACK_OFF_LEAST: Duration = Duration::from_millis(100);
-const BACK_OFF_MOST: Duration = Duration::from_secs(30);
 /// Tries to tell a destination of a batch; some minutes.
 const TELLING_TRIES_MAX: u32 = 20;
 
@@ -74,7 +71,7 @@ pub struct Batches {
     /// What is known of records from before, as far as they were not read again.
     before: TriggerPosition,
     window: Option<TriggerWindow>,
-    /// The most calls in a row that led to the window's state, as far as it was made from here.
+    /// The lowest `hops` among the calls of the open window; 1 if an earlier session opened it.
     window_hops: u8,
     is_stopping: bool,
     has_read: bool,
@@ -98,9 +95,9 @@ impl Batches {
             is_at_end: false,
             open: BTreeSet::new(),
             kept_bytes: 0,
-            window: position.window.clone().filter(|_| settings.tumbling_window_s > 0),
+            window: position.window.clone(),
             before: position,
-            window_hops: 0,
+            window_hops: 1,
             is_stopping: false,
             has_read: false,
             has_moved: false,
@@ -148,6 +145,13 @@ impl Batches {
     /// No more is begun from now on.
     pub fn stop(&mut self) {
         self.is_stopping = true;
+    }
+
+    /// Forgets all failed calls, because the mapping calls another function now.
+    pub fn reset_attempts(&mut self) {
+        self.lanes.iter_mut().for_each(Lane::reset_attempts);
+        self.before.retries.clear();
+        self.has_moved = true;
     }
 
     /// Whether nothing is begun any more.
@@ -263,6 +267,10 @@ impl Batches {
 
     /// The next batch of an idle lane, or the end of its window.
     fn next_job(&mut self, lane: usize, now: &Now) -> Option<Job> {
+        if self.window.is_some() && self.settings.tumbling_window_s == 0 {
+            // Windows were turned off. The open one gets its final call before any batch.
+            return (lane == 0).then_some(Job::WindowEnd(WindowEnd::default()));
+        }
         if let Some(end) = self.window_end(lane, now) {
             return Some(end);
         }
@@ -275,7 +283,10 @@ impl Batches {
             }
             self.before.retries.retain(|other| *other != retry);
             let count = self.lanes[lane].queue.iter().take_while(|of| of.record.sequence <= retry.records.last).count();
-            return Some(Job::Records(vec![Piece::new(count, retry.attempts)]));
+            // If the present limits allow less, the records form new batches, with new attempts.
+            if count <= self.batch_of(lane).0 {
+                return Some(Job::Records(vec![Piece { is_resumed: true, ..Piece::new(count, retry.attempts) }]));
+            }
         }
         let (count, is_cut) = self.batch_of(lane);
         let is_due = is_cut || self.is_at_end || self.is_full() || since + self.batching_window() <= now.elapsed;
@@ -307,17 +318,14 @@ impl Batches {
 
     /// Begins what the lane has to do.
     fn begin(&mut self, lane: usize, now: &Now) -> Option<Action> {
-        self.split_off_old(lane, now);
+        let age_max_ms = self.age_max_ms();
+        self.lanes[lane].split_off_old(age_max_ms, now);
         let work = self.lanes[lane].work.as_ref()?;
         let piece = match &work.job {
-            Job::WindowEnd(_) => {
-                let event = self.final_event(lane)?;
-                self.lanes[lane].work.as_mut()?.phase = Phase::Calling;
-                return Some(Action::Call { lane, event, records: 0, hops: self.window_hops });
-            }
+            Job::WindowEnd(_) => return self.begin_window_end(lane, now),
             Job::Records(pieces) => *pieces.last()?,
         };
-        let exhausted = self.settings.retries_max.is_some_and(|most| piece.attempts > most);
+        let exhausted = !piece.is_resumed && self.settings.retries_max.is_some_and(|most| piece.attempts > most);
         let condition = piece.given_up.or(exhausted.then_some(Condition::RetryAttemptsExhausted));
         match condition {
             Some(condition) => self.lanes[lane].give_up(condition),
@@ -328,13 +336,14 @@ impl Batches {
             Some(condition) => {
                 let (attempts, is_function_error) = (piece.attempts, piece.is_function_error);
                 let (shard, records) = (self.shard, records.cloned().collect());
-                let discard = Discard { shard, records, condition, attempts, is_function_error };
+                let discard = Discard { shard, records, window: None, condition, attempts, is_function_error };
                 (Phase::Telling, Action::Tell { lane, discard })
             }
             None => {
-                let hops = records.clone().map(|record| record.hops).max().unwrap_or(0).saturating_add(1);
+                // The highest count would spread to unrelated records and grow with each batch, without any loop.
+                let hops = records.clone().map(|record| record.hops).min().unwrap_or(0).saturating_add(1);
                 let event = event::event(records, self.window_of_call(false, false));
-                self.window_hops = self.window_hops.max(hops);
+                self.window_hops = self.window_hops.min(hops);
                 (Phase::Calling, Action::Call { lane, event, records: piece.count, hops })
             }
         };
@@ -342,27 +351,10 @@ impl Batches {
         Some(action)
     }
 
-    /// Gives up the first records of a batch that have become too old.
-    fn split_off_old(&mut self, lane: usize, now: &Now) {
-        // The stream has older ones no more.
+    /// The age at which records are discarded. The stream keeps none beyond its retention.
+    fn age_max_ms(&self) -> u64 {
         let asked_ms = self.settings.age_max_s.map_or(STREAM_RETENTION_MS, |seconds| u64::from(seconds) * 1_000);
-        let age_max_ms = asked_ms.min(STREAM_RETENTION_MS);
-        let Lane { queue, work } = &mut self.lanes[lane];
-        let Some(Work { job: Job::Records(pieces), stumbles, .. }) = work else { return };
-        let Some(piece) = pieces.last_mut().filter(|piece| piece.given_up.is_none()) else { return };
-        let is_old = |queued: &&Queued| now.wall_ms.saturating_sub(queued.record.created_ms) > age_max_ms;
-        let old = queue.iter().take(piece.count).take_while(is_old).count();
-        if old == 0 {
-            return;
-        }
-        *stumbles = 0;
-        let given_up = Piece { count: old, given_up: Some(Condition::RecordAgeExceeded), ..*piece };
-        if old == piece.count {
-            *piece = given_up;
-        } else {
-            piece.count -= old;
-            pieces.push(given_up);
-        }
+        asked_ms.min(STREAM_RETENTION_MS)
     }
 
     /// What came of a call.
@@ -392,17 +384,13 @@ impl Batches {
                 }
             }
             Answer::Failed => self.failed(lane, Failure::OfFunction, now),
-            Answer::Throttled => self.failed(lane, Failure::Throttled, now),
-            Answer::Looped => self.give_up(lane, Condition::RecursiveInvocation),
-            Answer::NotCalled => self.wait(lane, now),
-        }
-    }
-
-    /// The lane's piece is brought to the function no more.
-    fn give_up(&mut self, lane: usize, condition: Condition) {
-        self.lanes[lane].give_up(condition);
-        if let Some(work) = &mut self.lanes[lane].work {
-            work.phase = Phase::Ready;
+            Answer::Looped => {
+                self.lanes[lane].give_up(Condition::RecursiveInvocation);
+                if let Some(work) = &mut self.lanes[lane].work {
+                    work.phase = Phase::Ready;
+                }
+            }
+            Answer::NotCalled => self.lanes[lane].back_off(now),
         }
     }
 
@@ -430,58 +418,51 @@ impl Batches {
             }
             pieces.pop();
         }
-        self.settle(lane);
+        self.lanes[lane].settle();
     }
 
     /// The lane's piece failed.
     fn failed(&mut self, lane: usize, failure: Failure, now: &Now) {
-        let bisects = self.settings.bisects && failure != Failure::Throttled;
+        let bisects = self.settings.bisects;
         let Some(Work { job: Job::Records(pieces), .. }) = &mut self.lanes[lane].work else { return };
         let Some(piece) = pieces.last_mut() else { return };
-        piece.is_function_error = matches!(failure, Failure::OfFunction | Failure::Throttled);
+        piece.is_function_error = failure == Failure::OfFunction;
+        piece.is_resumed = false;
         if bisects && failure == Failure::ReportedBehind {
             // It was cut where the answer said.
         } else if bisects && piece.count > 1 {
             let first = piece.count / 2;
             piece.count -= first;
+            // Attempts from before bisection was turned on must not discard the good half.
+            piece.attempts = 0;
             let half = Piece { count: first, ..*piece };
             pieces.push(half);
         } else {
             piece.attempts = piece.attempts.saturating_add(1);
         }
-        self.wait(lane, now);
-    }
-
-    /// Tries again, later and later.
-    fn wait(&mut self, lane: usize, now: &Now) {
-        let Some(work) = &mut self.lanes[lane].work else { return };
-        let longest = BACK_OFF_LEAST.saturating_mul(1 << work.stumbles.min(16)).min(BACK_OFF_MOST);
-        let half_ms = u64::try_from(longest.as_millis() / 2).unwrap_or(u64::MAX).max(1);
-        let wait = longest / 2 + Duration::from_millis(now.dice % half_ms);
-        work.stumbles += 1;
-        work.phase = Phase::Waiting { until: now.elapsed + wait };
+        self.lanes[lane].back_off(now);
     }
 
     /// Whether the destination took what it was told. What it never takes is lost; `true` is answered then.
     pub fn told(&mut self, lane: usize, is_taken: bool, now: &Now) -> bool {
         self.has_moved = true;
-        let Some(Work { phase: Phase::Telling, job: Job::Records(pieces), stumbles }) = &mut self.lanes[lane].work
-        else {
+        let Some(work) = self.lanes[lane].work.as_mut().filter(|work| matches!(work.phase, Phase::Telling)) else {
             debug_assert!(false, "nothing was told");
             return false;
         };
-        let Some(piece) = pieces.last().copied() else { return false };
-        let is_lost = !is_taken && *stumbles + 1 >= TELLING_TRIES_MAX;
+        let is_lost = !is_taken && work.stumbles + 1 >= TELLING_TRIES_MAX;
         if !is_taken && !is_lost {
-            self.wait(lane, now);
+            self.lanes[lane].back_off(now);
             return false;
         }
-        pieces.pop();
-        if let Some(work) = &mut self.lanes[lane].work {
-            (work.phase, work.stumbles) = (Phase::Ready, 0);
+        (work.phase, work.stumbles) = (Phase::Ready, 0);
+        if let Job::Records(pieces) = &mut work.job {
+            let count = pieces.pop().map_or(0, |piece| piece.count);
+            self.finish(lane, count);
+            self.lanes[lane].settle();
+        } else {
+            self.close_window(lane);
         }
-        self.finish(lane, piece.count);
-        self.settle(lane);
         is_lost
     }
 
@@ -492,21 +473,12 @@ impl Batches {
             self.kept_bytes -= queued.record.json.len();
         }
     }
-
-    /// A lane without pieces has nothing to do.
-    fn settle(&mut self, lane: usize) {
-        let work = &mut self.lanes[lane].work;
-        if matches!(work, Some(Work { job: Job::Records(pieces), .. }) if pieces.is_empty()) {
-            *work = None;
-        }
-    }
 }
 
 /// In which way a batch failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Failure {
     OfFunction,
-    Throttled,
     /// The answer names its first record.
     Reported,
     /// The answer named it, behind others that are done.

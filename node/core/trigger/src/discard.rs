@@ -8,6 +8,7 @@ use serde_json::{Value as Json, json};
 use stator_catalog::MappingId;
 use stator_changelog::ShardId;
 use stator_item::{Item, Value};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Largest payload that is put into an item, which may have 400 KB (DynamoDB quotas).
 const ITEM_PAYLOAD_BYTES_MAX: usize = 390 * 1024;
@@ -31,16 +32,29 @@ impl Condition {
     }
 }
 
-/// A batch that was given up. It has records.
+/// A batch of records, or the final call of a tumbling window, that was given up.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Discard {
     pub shard: ShardId,
+    /// Empty if `window` is set.
     pub records: Vec<TakenRecord>,
+    pub window: Option<DiscardedWindow>,
     pub condition: Condition,
     /// Calls that were made with them.
     pub attempts: u32,
     /// The last call failed as a whole, and did not only name records.
     pub is_function_error: bool,
+}
+
+/// A tumbling window whose final call never succeeded.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DiscardedWindow {
+    /// Milliseconds since 1970.
+    pub start_ms: u64,
+    /// The event of the final call, which holds the window's state: JSON.
+    pub event: Bytes,
+    /// Calls in a row that led to the window's records.
+    pub hops: u8,
 }
 
 /// Who tells of it, and when.
@@ -58,7 +72,8 @@ pub struct Telling<'a> {
 impl Discard {
     /// The most calls in a row that led to one of the records.
     pub fn hops(&self) -> u8 {
-        self.records.iter().map(|record| record.hops).max().unwrap_or(0)
+        let of_window = self.window.as_ref().map(|window| window.hops);
+        self.records.iter().map(|record| record.hops).chain(of_window).max().unwrap_or(0)
     }
 
     /// What a function that is the destination is called with.
@@ -68,7 +83,10 @@ impl Discard {
         report.truncate(report.len() - 1);
         report.push_str(r#","payload":"#);
         let mut out = report.into_bytes();
-        out.extend_from_slice(&crate::event::event(&self.records, None));
+        match &self.window {
+            Some(window) => out.extend_from_slice(&window.event),
+            None => out.extend_from_slice(&crate::event::event(&self.records, None)),
+        }
         out.push(b'}');
         out.into()
     }
@@ -106,23 +124,55 @@ impl Discard {
     /// What a table that is the destination gets: an item for each record, all keys included. `hash` is the name of its hash key. A
     /// record that is told twice is the same item.
     pub fn items(&self, hash: &str, of: Telling<'_>) -> Vec<Item> {
-        self.records.iter().map(|record| self.item(record, hash, of)).collect()
+        match &self.window {
+            Some(window) => self.window_items(window, hash, of),
+            None => self.records.iter().map(|record| self.item(record, hash, of)).collect(),
+        }
     }
 
-    fn item(&self, record: &TakenRecord, hash: &str, of: Telling<'_>) -> Item {
+    /// The attributes that all items of this discard share.
+    fn common_attributes(&self, of: Telling<'_>) -> Item {
         let text = |text: &str| Value::String(text.to_owned());
-        let id = format!("{}/{}/{}", of.mapping, self.shard, record.sequence);
-        let attempts: Value = Value::Number(u64::from(self.attempts).into());
-        let mut item = Item::from([
+        Item::from([
             ("condition".to_owned(), text(self.condition.name())),
             ("functionArn".to_owned(), text(of.function)),
             ("streamArn".to_owned(), text(of.source.arn())),
             ("shardId".to_owned(), text(&self.shard.to_string())),
-            ("sequenceNumber".to_owned(), text(&record.sequence.to_string())),
-            ("approximateArrival".to_owned(), text(&shown_seconds(record.created_ms))),
-            ("approximateInvokeCount".to_owned(), attempts),
+            ("approximateInvokeCount".to_owned(), Value::Number(u64::from(self.attempts).into())),
             ("timestamp".to_owned(), text(&shown_milliseconds(of.now_ms))),
-        ]);
+        ])
+    }
+
+    /// The final event, split over as many items as it needs, because the state is stored nowhere else.
+    fn window_items(&self, window: &DiscardedWindow, hash: &str, of: Telling<'_>) -> Vec<Item> {
+        let event = String::from_utf8_lossy(&window.event);
+        let mut rest: &str = &event;
+        let mut parts = Vec::new();
+        while !rest.is_empty() {
+            let end = (1..=ITEM_PAYLOAD_BYTES_MAX).rfind(|end| rest.is_char_boundary(*end)).unwrap_or(rest.len());
+            let (part, tail) = rest.split_at(end);
+            parts.push(part);
+            rest = tail;
+        }
+        // A window that ends early has the same start as the next one, so the key includes a hash of the event.
+        let id = format!("{}/{}/window-{}-{:016x}", of.mapping, self.shard, window.start_ms, xxh3_64(&window.event));
+        let count = parts.len() as u64;
+        let item = |(number, part): (u64, &str)| {
+            let mut item = self.common_attributes(of);
+            item.insert("payload".to_owned(), Value::String(part.to_owned()));
+            item.insert("part".to_owned(), Value::Number(number.into()));
+            item.insert("parts".to_owned(), Value::Number(count.into()));
+            item.insert(hash.to_owned(), Value::String(format!("{id}/{number}")));
+            item
+        };
+        (1..=count).zip(parts).map(item).collect()
+    }
+
+    fn item(&self, record: &TakenRecord, hash: &str, of: Telling<'_>) -> Item {
+        let id = format!("{}/{}/{}", of.mapping, self.shard, record.sequence);
+        let mut item = self.common_attributes(of);
+        item.insert("sequenceNumber".to_owned(), Value::String(record.sequence.to_string()));
+        item.insert("approximateArrival".to_owned(), Value::String(shown_seconds(record.created_ms)));
         let (payload, is_whole) = payload(record);
         item.insert("payload".to_owned(), Value::String(payload));
         if !is_whole {

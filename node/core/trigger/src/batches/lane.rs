@@ -1,9 +1,14 @@
 //! Records of items that share a lane, in order, and the batch that its first ones make.
 
+use super::Now;
 use crate::{discard::Condition, event::TakenRecord};
 use bytes::Bytes;
 use stator_partition::triggers::{Retry, Stretch};
 use std::{collections::VecDeque, time::Duration};
+
+/// The delay after the first failure, and the longest delay. Jitter takes up to half of it away.
+const BACK_OFF_LEAST: Duration = Duration::from_millis(100);
+const BACK_OFF_MOST: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Lane {
@@ -41,12 +46,18 @@ pub(super) struct Piece {
     pub is_function_error: bool,
     /// They are brought to the function no more.
     pub given_up: Option<Condition>,
+    /// `attempts` comes from an earlier session, whose function, filters or lanes may have been different. So the
+    /// records get one more call before they can be discarded.
+    pub is_resumed: bool,
 }
 
 /// The last call of a window.
+#[derive(Default)]
 pub(super) struct WindowEnd {
     pub attempts: u32,
     pub early: Option<EarlyEnd>,
+    /// Set once the call is not retried any more.
+    pub given_up: Option<Condition>,
 }
 
 /// A window ends as its state has become too large.
@@ -71,18 +82,68 @@ pub(super) enum Phase {
 
 impl Piece {
     pub fn new(count: usize, attempts: u32) -> Piece {
-        Piece { count, attempts, is_function_error: false, given_up: None }
+        Piece { count, attempts, is_function_error: false, given_up: None, is_resumed: false }
     }
 }
 
 impl Lane {
-    /// Its piece is brought to the function no more, however often the destination has to be told.
+    /// Stops retrying the lane's piece or final call, however often the destination has to be told.
     pub fn give_up(&mut self, condition: Condition) {
-        if let Some(Work { job: Job::Records(pieces), stumbles, .. }) = &mut self.work
-            && let Some(piece) = pieces.last_mut().filter(|piece| piece.given_up.is_none())
-        {
-            piece.given_up = Some(condition);
+        let Some(Work { job, stumbles, .. }) = &mut self.work else { return };
+        let given_up = match job {
+            Job::Records(pieces) => pieces.last_mut().map(|piece| &mut piece.given_up),
+            Job::WindowEnd(end) => Some(&mut end.given_up),
+        };
+        if let Some(given_up) = given_up.filter(|given_up| given_up.is_none()) {
+            *given_up = Some(condition);
             *stumbles = 0;
+        }
+    }
+
+    /// Gives up the first records of the batch if they are older than `age_max_ms`.
+    pub fn split_off_old(&mut self, age_max_ms: u64, now: &Now) {
+        let Some(Work { job: Job::Records(pieces), stumbles, .. }) = &mut self.work else { return };
+        let Some(piece) = pieces.last_mut().filter(|piece| piece.given_up.is_none()) else { return };
+        let is_old = |queued: &&Queued| now.wall_ms.saturating_sub(queued.record.created_ms) > age_max_ms;
+        let old = self.queue.iter().take(piece.count).take_while(is_old).count();
+        if old == 0 {
+            return;
+        }
+        *stumbles = 0;
+        let given_up = Piece { count: old, given_up: Some(Condition::RecordAgeExceeded), ..*piece };
+        if old == piece.count {
+            *piece = given_up;
+        } else {
+            piece.count -= old;
+            pieces.push(given_up);
+        }
+    }
+
+    /// Schedules a retry, with exponential backoff and jitter.
+    pub fn back_off(&mut self, now: &Now) {
+        let Some(work) = &mut self.work else { return };
+        let longest = BACK_OFF_LEAST.saturating_mul(1 << work.stumbles.min(16)).min(BACK_OFF_MOST);
+        let half_ms = u64::try_from(longest.as_millis() / 2).unwrap_or(u64::MAX).max(1);
+        let wait = longest / 2 + Duration::from_millis(now.dice % half_ms);
+        work.stumbles += 1;
+        work.phase = Phase::Waiting { until: now.elapsed + wait };
+    }
+
+    /// Makes the lane idle if its batch has no pieces left.
+    pub fn settle(&mut self) {
+        if matches!(&self.work, Some(Work { job: Job::Records(pieces), .. }) if pieces.is_empty()) {
+            self.work = None;
+        }
+    }
+
+    /// Forgets the failed calls of all work that is not given up yet.
+    pub fn reset_attempts(&mut self) {
+        match self.work.as_mut().map(|work| &mut work.job) {
+            Some(Job::Records(pieces)) => {
+                pieces.iter_mut().filter(|piece| piece.given_up.is_none()).for_each(|piece| piece.attempts = 0);
+            }
+            Some(Job::WindowEnd(end)) if end.given_up.is_none() => end.attempts = 0,
+            _ => {}
         }
     }
 

@@ -2,12 +2,14 @@
 //! end (Lambda Developer Guide, "Tumbling windows").
 
 use super::{
-    Answer, Batches, Now,
+    Action, Answer, Batches, Now,
     lane::{EarlyEnd, Job, Phase, WindowEnd, Work},
 };
-use crate::event::{self, EVENT_BYTES_MAX, WindowOfCall};
+use crate::{
+    discard::{Condition, Discard, DiscardedWindow},
+    event::{self, WindowOfCall},
+};
 use bytes::Bytes;
-use stator_catalog::STREAM_RETENTION_MS;
 use stator_partition::triggers::{TriggerWindow, WINDOW_STATE_BYTES_MAX};
 use std::time::Duration;
 
@@ -50,7 +52,7 @@ impl Batches {
             Some(first) => self.window_of(first.record.created_ms) > window.start_ms,
             None => self.is_over(window, now),
         };
-        is_over.then_some(Job::WindowEnd(WindowEnd { attempts: 0, early: None }))
+        is_over.then_some(Job::WindowEnd(WindowEnd::default()))
     }
 
     /// Opens the window of the records that the lane is about to bring.
@@ -64,6 +66,8 @@ impl Batches {
         {
             let start_ms = self.window_of(created_ms);
             self.window = Some(TriggerWindow { start_ms, state: Bytes::from_static(FIRST_STATE) });
+            // The call that follows lowers it.
+            self.window_hops = u8::MAX;
         }
     }
 
@@ -80,12 +84,30 @@ impl Batches {
         })
     }
 
-    /// The event of the last call.
-    pub(super) fn final_event(&self, lane: usize) -> Option<Bytes> {
-        let Some(Work { job: Job::WindowEnd(end), .. }) = &self.lanes[lane].work else { return None };
+    /// Makes the window's final call, or reports the window to the destination once that call is given up.
+    pub(super) fn begin_window_end(&mut self, lane: usize, now: &Now) -> Option<Action> {
+        let Some(Work { job: Job::WindowEnd(end), stumbles, .. }) = &self.lanes[lane].work else { return None };
         let call = self.window_of_call(true, end.early.is_some())?;
         let state = end.early.as_ref().map_or(call.state, |early| &early.state);
-        Some(event::event([], Some(WindowOfCall { state, ..call })))
+        let event = event::event([], Some(WindowOfCall { state, ..call }));
+        let (start_ms, attempts, hops) = (call.start_ms, end.attempts, self.window_hops);
+        let is_exhausted = self.settings.retries_max.is_some_and(|most| attempts > most);
+        // A late window gets at least one call.
+        let is_old = *stumbles > 0 && now.wall_ms.saturating_sub(call.end_ms) > self.age_max_ms();
+        let condition = end
+            .given_up
+            .or(is_exhausted.then_some(Condition::RetryAttemptsExhausted))
+            .or(is_old.then_some(Condition::RecordAgeExceeded));
+        let Some(condition) = condition else {
+            self.lanes[lane].work.as_mut()?.phase = Phase::Calling;
+            return Some(Action::Call { lane, event, records: 0, hops });
+        };
+        self.lanes[lane].give_up(condition);
+        self.lanes[lane].work.as_mut()?.phase = Phase::Telling;
+        let window = Some(DiscardedWindow { start_ms, event, hops: hops.saturating_sub(1) });
+        let (shard, is_function_error) = (self.shard, attempts > 0);
+        let discard = Discard { shard, records: Vec::new(), window, condition, attempts, is_function_error };
+        Some(Action::Tell { lane, discard })
     }
 
     /// Keeps the state that the function answered. `false`: it is too large, and the window ends before the records that made it
@@ -106,9 +128,7 @@ impl Batches {
             piece.count -= done;
             then.push(piece);
         }
-        // The last call has to bear it.
-        let state = if state.len() <= EVENT_BYTES_MAX { state } else { Bytes::from_static(FIRST_STATE) };
-        work.job = Job::WindowEnd(WindowEnd { attempts: 0, early: Some(EarlyEnd { state, done, then }) });
+        work.job = Job::WindowEnd(WindowEnd { early: Some(EarlyEnd { state, done, then }), ..WindowEnd::default() });
         work.phase = Phase::Ready;
         work.stumbles = 0;
         false
@@ -116,22 +136,27 @@ impl Batches {
 
     /// What came of a window's last call.
     pub(super) fn window_answered(&mut self, lane: usize, answer: Answer, now: &Now) {
-        let retries_max = self.settings.retries_max;
-        let end_ms = self.window.as_ref().map_or(0, |window| window.start_ms) + self.window_ms();
-        let Some(Work { job: Job::WindowEnd(end), .. }) = &mut self.lanes[lane].work else { return };
-        if matches!(answer, Answer::Failed | Answer::Throttled) {
-            end.attempts = end.attempts.saturating_add(1);
+        let Some(Work { job: Job::WindowEnd(end), phase, .. }) = &mut self.lanes[lane].work else { return };
+        match answer {
+            Answer::Answered(_) => self.close_window(lane),
+            Answer::Failed => {
+                end.attempts = end.attempts.saturating_add(1);
+                self.lanes[lane].back_off(now);
+            }
+            Answer::Looped => {
+                *phase = Phase::Ready;
+                self.lanes[lane].give_up(Condition::RecursiveInvocation);
+            }
+            Answer::NotCalled => self.lanes[lane].back_off(now),
         }
-        let is_given_up = answer == Answer::Looped
-            || retries_max.is_some_and(|most| end.attempts > most)
-            || now.wall_ms.saturating_sub(end_ms) > STREAM_RETENTION_MS;
-        if !matches!(answer, Answer::Answered(_)) && !is_given_up {
-            return self.wait(lane, now);
-        }
-        let early = end.early.take();
+    }
+
+    /// Drops the window, after its final call succeeded or it was reported to the destination.
+    pub(super) fn close_window(&mut self, lane: usize) {
+        let Some(Work { job: Job::WindowEnd(WindowEnd { early, .. }), .. }) = self.lanes[lane].work.take() else {
+            return;
+        };
         self.window = None;
-        self.window_hops = 0;
-        self.lanes[lane].work = None;
         if let Some(EarlyEnd { done, then, .. }) = early {
             self.finish(lane, done);
             if !then.is_empty() {

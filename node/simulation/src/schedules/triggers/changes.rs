@@ -18,7 +18,7 @@ use stator_catalog::{
 };
 use stator_cluster::Consistency;
 use stator_item::Token;
-use stator_partition::triggers::TriggerChange;
+use stator_partition::triggers::{TriggerChange, TriggerPosition};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -67,6 +67,25 @@ pub(in crate::schedules) fn changed_trigger(seed: u64) -> Played {
         played.note(unequal("another session is opened", opened, Ok(())));
         write(stage, 14..15).await;
         played.note(unrest(&stage.cluster).await);
+        played
+    })
+}
+
+pub(in crate::schedules) fn mapping_before_stream(seed: u64) -> Played {
+    play_on(&ALONE, seed, with_partitions(1), async |stage| {
+        let mut played = Played::default();
+        make_streamed(stage, TABLE, "NEW_IMAGE").await;
+        let node = stage.cluster.node(ALONE[0]).expect("it runs");
+        let stream = node.catalog().table(TABLE).and_then(|table| table.stream()).expect("it has a stream").label;
+        // A partition stores this position if the mapping arrives before the stream.
+        let position = Box::new(TriggerPosition::at(None, Default::default()));
+        let begin = TriggerChange::Begin { mapping: MappingId::of_random(1), stream, position, is_resting: false };
+        let begun = node.door().ask((stage.table, Token(0)), begin, Consistency::Strong, node.deadline(AMPLE)).await;
+        played.note(unequal("the position is stored", begun, Ok(())));
+        write(stage, 0..2).await;
+        map(stage, 1, TrimHorizon, calling(SOUND)).await;
+        write(stage, 2..4).await;
+        played.note(unequal("delivered records", seen(stage, SOUND, 3).await, vec![0, 1, 2, 3]));
         played
     })
 }

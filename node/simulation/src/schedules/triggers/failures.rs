@@ -47,7 +47,7 @@ pub(in crate::schedules) fn failing_calls(seed: u64) -> Played {
         // Only a failure of the function halves a batch; a call that was not made is no attempt.
         let cases = [
             (BROKEN, json!([[exhausted, 1, 1], [exhausted, 1, 1]]), problem),
-            (THROTTLED, json!([[exhausted, 1, 2]]), problem),
+            (THROTTLED, json!([]), problem),
             (LOOPED, json!([["RecursiveInvocation", 0, 2]]), problem),
             (UNAVAILABLE, json!([]), problem),
             (&*aging, json!([]), problem),
@@ -145,7 +145,11 @@ pub(in crate::schedules) fn many_calls(seed: u64) -> Played {
             map(stage, number, TrimHorizon, MappingSettings { parallelization: 10, ..calling(function) }).await;
         }
         sleep(10 * SECOND).await;
-        played.note(unequal("calls at once", functions.iter().map(|function| calls(stage, function).len()).sum(), 256));
+        let at_once: usize = functions.iter().map(|function| calls(stage, function).len()).sum();
+        played.note(unequal("shared and reserved calls", at_once, 256 + functions.len()));
+        map(stage, 9, TrimHorizon, calling(SOUND)).await;
+        sleep(10 * SECOND).await;
+        played.note(unequal("records of a healthy function", stage.cluster.world.deliveries(&arn(SOUND)).len(), 200));
         played
     })
 }

@@ -21,17 +21,17 @@ pub(super) fn record(sequence: u64, item: u64, name: &str, created_ms: u64) -> T
     TakenRecord { sequence: SequenceNumber(sequence), created_ms, key_hash: item, hops: 0, is_shown: true, json }
 }
 
-struct Bench {
-    batches: Batches,
-    now: Now,
+pub(super) struct Bench {
+    pub batches: Batches,
+    pub now: Now,
 }
 
 impl Bench {
-    fn new(settings: MappingSettings) -> Bench {
+    pub fn new(settings: MappingSettings) -> Bench {
         Bench::from(settings, TriggerPosition::at(Some(SHARD), SequenceNumber(0)))
     }
 
-    fn from(settings: MappingSettings, position: TriggerPosition) -> Bench {
+    pub fn from(settings: MappingSettings, position: TriggerPosition) -> Bench {
         let filter = Filter::parse(settings.filters.iter().map(String::as_str)).expect("patterns");
         let batches = Batches::new(Arc::new(settings), Arc::new(filter), Arc::new(source()), (SHARD, position));
         let now = Now { elapsed: Duration::ZERO, wall_ms: 100_000, last_change: SequenceNumber(0), dice: 0 };
@@ -39,20 +39,20 @@ impl Bench {
     }
 
     /// Records of one item each, made now.
-    fn take(&mut self, sequences: std::ops::RangeInclusive<u64>) {
+    pub fn take(&mut self, sequences: std::ops::RangeInclusive<u64>) {
         let wall_ms = self.now.wall_ms;
         self.now.last_change = SequenceNumber(*sequences.end());
         let records = sequences.map(|sequence| record(sequence, sequence, "INSERT", wall_ms)).collect();
         self.batches.take(records, false, &self.now);
     }
 
-    fn wait(&mut self, seconds: u64) {
+    pub fn wait(&mut self, seconds: u64) {
         self.now.elapsed += Duration::from_secs(seconds);
         self.now.wall_ms += seconds * 1_000;
     }
 
     /// What the function is called with next, by sequence numbers; what is told to the destination is an error.
-    fn called(&mut self) -> Option<Vec<u64>> {
+    pub fn called(&mut self) -> Option<Vec<u64>> {
         let mut actions = self.batches.poll(&self.now);
         assert!(actions.len() <= 1);
         match actions.pop()? {
@@ -61,29 +61,29 @@ impl Bench {
         }
     }
 
-    fn told(&mut self) -> Discard {
+    pub fn told(&mut self) -> Discard {
         match self.batches.poll(&self.now).pop() {
             Some(Action::Tell { discard, .. }) => discard,
             other => panic!("{other:?}"),
         }
     }
 
-    fn answer(&mut self, answer: Answer) {
+    pub fn answer(&mut self, answer: Answer) {
         self.batches.answered(0, answer, &self.now);
     }
 
-    fn succeed(&mut self) {
+    pub fn succeed(&mut self) {
         self.answer(Answer::Answered(Bytes::from_static(b"null")));
     }
 
     /// Fails, and waits until it is tried again.
-    fn fail(&mut self) {
+    pub fn fail(&mut self) {
         self.answer(Answer::Failed);
         assert!(self.batches.poll(&self.now).is_empty(), "not at once");
         self.wait(60);
     }
 
-    fn done(&self) -> u64 {
+    pub fn done(&self) -> u64 {
         self.batches.position().done.0
     }
 }
@@ -94,7 +94,7 @@ fn sequences(event: &[u8]) -> Vec<u64> {
     records.iter().map(|record| record["sequence"].as_u64().expect("a number")).collect()
 }
 
-fn plain() -> MappingSettings {
+pub(super) fn plain() -> MappingSettings {
     MappingSettings::new("function".to_owned())
 }
 
@@ -204,7 +204,7 @@ fn attempts_are_counted_on_by_the_next_leader() {
     next.take(1..=1);
     assert_eq!(next.called(), None, "the batch is waited for");
     next.take(2..=3);
-    assert_eq!(next.called(), Some(vec![1, 2]), "the same records, whatever the batch size is now");
+    assert_eq!(next.called(), Some(vec![1, 2]), "the same records, although the batch size has grown");
     next.fail();
     assert_eq!(next.told().attempts, 3);
 }
@@ -245,7 +245,7 @@ fn records_of_a_loop_are_given_up_and_told() {
         assert_eq!((discard.condition.name(), discard.hops(), discard.attempts), ("RecursiveInvocation", 16, 0));
         assert!(!bench.batches.told(0, true, &bench.now));
     }
-    assert_eq!(calls, [(vec![1, 2], 16), (vec![3, 4], 17), (vec![5], 4)]);
+    assert_eq!(calls, [(vec![1, 2], 1), (vec![3, 4], 17), (vec![5], 4)]);
     assert_eq!(bench.done(), 5);
 }
 
@@ -377,6 +377,7 @@ fn functions_are_told_as_lambda_tells_them() {
     let discard = Discard {
         shard: SHARD,
         records: vec![taken.clone()],
+        window: None,
         condition: Condition::RetryAttemptsExhausted,
         attempts: 3,
         is_function_error: true,
@@ -448,6 +449,8 @@ fn the_end_of_a_window_is_tried_as_often_as_a_batch() {
         assert_eq!(bench.called(), Some(Vec::new()));
         bench.fail();
     }
+    assert_eq!(bench.told().attempts, 3);
+    bench.batches.told(0, true, &bench.now);
     assert_eq!((bench.called(), bench.batches.position().window), (None, None));
 }
 

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 enum Turn {
     Succeed,
     Fail,
-    Throttle,
     NotCalled,
     /// Names the record at that place, or what comes close.
     Name(usize),
@@ -27,8 +26,7 @@ fn turns() -> impl Strategy<Value = Turn> {
     prop_oneof![
         4 => Just(Turn::Succeed),
         2 => Just(Turn::Fail),
-        1 => Just(Turn::Throttle),
-        1 => Just(Turn::NotCalled),
+        2 => Just(Turn::NotCalled),
         2 => (0..8_usize).prop_map(Turn::Name),
         1 => Just(Turn::RefuseTelling),
         2 => Just(Turn::Save),
@@ -161,7 +159,6 @@ impl World {
             let state = if self.settings.tumbling_window_s > 0 { r#""state": {}"# } else { r#""none": 0"# };
             let (answer, done) = match turn {
                 Turn::Fail => (Answer::Failed, 0),
-                Turn::Throttle => (Answer::Throttled, 0),
                 Turn::NotCalled => (Answer::NotCalled, 0),
                 Turn::Name(place) if !records.is_empty() => {
                     let place = place % records.len();
