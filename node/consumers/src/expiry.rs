@@ -14,7 +14,10 @@ use crate::{runner::Pacer, settings::Settings};
 use bytes::Bytes;
 use leases::{ExpiryLeases, Permission};
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
-use stator_cluster::Node;
+use stator_cluster::{
+    Node,
+    progress::{WorkId, WorkKind},
+};
 use stator_environment::{Age, InFlight, Register, agreed_ms};
 use stator_item::PartitionId;
 use stator_partition::{
@@ -27,7 +30,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
 /// The consumer's name in metrics and `stator status`.
-const NAME: &str = "expiry";
+pub const NAME: &str = "expiry";
 /// Partitions in which items are deleted at once, and partitions in which they are indexed at once.
 const AT_ONCE_MAX: usize = 8;
 /// About how many items one pass deletes. Usually all of a second: if some are left, the next pass has to read the tombstones of the
@@ -163,6 +166,10 @@ impl Expiry {
             left = others;
         }
         let is_more_due = (due.row_keys.len() as u64) < due.count;
+        // Otherwise the backlog would stay until the next pass, which may be long in coming if the clock is set back.
+        if deleted == due.count {
+            replica.backlogs.note(NAME, 0, Backlog::default());
+        }
         pass.end(deleted);
         // If no item could be deleted, transactions hold them: then the next regular look is early enough.
         Ok(deleted > 0 && (is_more_due || self.sweeping.is_full()))
@@ -182,6 +189,9 @@ impl Expiry {
         let expire = Expire { due: row_keys.to_vec(), window };
         let items = replica.ask(expire).await?;
         self.items_expired.inc_by(items);
+        if items > 0 {
+            self.node.progress.advance(WorkId::in_partition(WorkKind::Expiry, replica.description().id, 0));
+        }
         Ok(items)
     }
 

@@ -23,6 +23,7 @@ mod settings;
 mod streams;
 mod triggers;
 
+pub use expiry::NAME as EXPIRY_CONSUMER;
 pub use settings::Settings;
 pub use streams::tail;
 pub use triggers::function_name;

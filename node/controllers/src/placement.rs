@@ -10,7 +10,10 @@ use stator_catalog::{
     Catalog, Change, Member, MembershipPlan, MembershipProposal, Outcome,
     placement::{ClusterView, Move, moves, target},
 };
-use stator_cluster::Node;
+use stator_cluster::{
+    Node,
+    progress::{WorkId, WorkKind},
+};
 use stator_environment::{InFlight, Register};
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::{
@@ -130,6 +133,9 @@ impl Placement {
             let progress = &mut watched.entry(partition).or_insert_with(new).progress;
             for Member { replica, .. } in &plan.members {
                 progress.observe(*replica, received.get(replica).copied().unwrap_or_default(), now);
+            }
+            if progress.stalled_for(now).is_zero() {
+                self.node.progress.advance(WorkId::in_partition(WorkKind::ReplicaMove, partition, 0));
             }
         }
         watched.iter().map(|(partition, watched)| (*partition, watched.progress.stalled_for(now))).collect()

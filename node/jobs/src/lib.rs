@@ -2,6 +2,8 @@
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+mod monitor;
+
 use prometheus_client::registry::Registry;
 use stator_backups::Archive;
 use stator_cluster::Node;
@@ -9,6 +11,7 @@ use stator_invocation::Invoker;
 use stator_transactions::Recovery;
 use std::sync::Arc;
 
+pub use monitor::MONITOR_INTERVAL;
 pub use stator_controllers::ErrorLog;
 
 /// The numbers of all crates that make a node and its jobs.
@@ -50,5 +53,6 @@ pub fn start(
 ) {
     node.run("transactions", Recovery::new(node.clone(), settings.transactions.clone(), registry).run());
     stator_controllers::start(node, &settings.controllers, archive, log, registry);
+    monitor::start(node, invoker.clone(), registry);
     stator_consumers::start(node, &settings.consumers, invoker, archive, registry);
 }

@@ -11,6 +11,7 @@ use stator_catalog::{
         ArchiveChange, Backup, BackupChange, BackupKind, BackupState, ChainState, SAFEGUARDS_FORMAT, is_backup_due,
     },
 };
+use stator_cluster::progress::{WorkId, WorkKind};
 use stator_partition::regions::FenceWrites;
 use std::{sync::Arc, time::Duration};
 
@@ -60,7 +61,7 @@ impl Backups {
                     BackupLabel { id: backup.id.to_string(), name: backup.name.clone(), kind: backup.kind, at_ms };
                 let manifest = Manifest { table: TableDescription::clone(&backup.table), backup: Some(label), ..files };
                 if manifest.is_continuous || backup.kind == BackupKind::System {
-                    archive.break_if_damaged(chain, self.read_files(&manifest).await).await?;
+                    archive.break_if_damaged(chain, self.read_files(backup.id, &manifest).await).await?;
                 }
                 archive.check_writable().await?;
                 archive.break_if_damaged(chain, archive.store.write_manifest(&key, &manifest).await).await?;
@@ -92,10 +93,11 @@ impl Backups {
     }
 
     /// Files of point-in-time recovery may have lain there for long, and nobody has read them. A table is deleted on the word of its last backup.
-    async fn read_files(&self, manifest: &Manifest) -> Result<(), ArchiveError> {
+    async fn read_files(&self, backup: JobId, manifest: &Manifest) -> Result<(), ArchiveError> {
         let read = |(name, file): (String, File)| async move {
             let _permit = self.0.reading.acquire().await;
-            self.0.archive.store.verify_file(&name, &file, None).await
+            let verified = self.0.archive.store.verify_file(&name, &file, None).await;
+            verified.inspect(|_| self.0.node.progress.advance(WorkId::of_job(WorkKind::Backup, backup)))
         };
         let files: Vec<_> = manifest.files().map(|(name, file)| Ok((name, file.clone()))).collect();
         stream::iter(files).try_for_each_concurrent(READS_AT_ONCE, read).await

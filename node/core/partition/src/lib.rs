@@ -17,6 +17,7 @@ mod change_log;
 pub mod check;
 pub mod codec;
 pub mod command;
+pub mod cursors;
 pub mod description;
 pub mod effects;
 pub mod evaluate;

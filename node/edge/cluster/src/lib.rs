@@ -27,6 +27,7 @@ mod majority;
 mod members;
 mod metrics;
 mod node;
+pub mod progress;
 mod questions;
 pub mod recovery;
 mod removed;

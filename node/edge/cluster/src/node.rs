@@ -13,6 +13,7 @@ use crate::{
     lending::Lending,
     members::hand_over_to_any,
     metrics::Metrics,
+    progress::Progress,
     reporting::CatalogHandler,
     router::Router,
     settings::Settings,
@@ -65,6 +66,8 @@ pub struct Node {
     pub accelerators: Arc<Accelerators>,
     pub impairments: Arc<Impairments>,
     pub region_clocks: Arc<RegionClocks>,
+    /// The unfinished background work for which this node is responsible.
+    pub progress: Progress,
     pub(crate) regions: Arc<dyn Regions>,
     tasks: Mutex<Vec<Task>>,
 }
@@ -124,6 +127,7 @@ impl Node {
             accelerators: host.accelerators.clone(),
             impairments: host.impairments.clone(),
             region_clocks: host.parts.region_clocks.clone(),
+            progress: Progress::default(),
             client,
             host,
             router,

@@ -1,7 +1,7 @@
 //! How triggers call functions.
 
 use bytes::Bytes;
-use stator_cluster::Deadline;
+use stator_cluster::{Deadline, progress::PendingWork};
 use stator_environment::BoxFuture;
 
 /// Calls functions. Two real users: the service that runs them, and the simulation's closures.
@@ -15,6 +15,11 @@ pub trait Invoker: Send + Sync + 'static {
         hops: u8,
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<Invoked, InvokeError>>;
+
+    /// The first event of each asynchronous queue that this node works on. Empty for an invoker without queues.
+    fn pending_events(&self, _deadline: Deadline) -> BoxFuture<'_, Vec<PendingWork>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
 }
 
 /// The answer of a function.

@@ -239,7 +239,7 @@ impl EventQueue {
     }
 }
 
-fn queue_name(queue: u64) -> String {
+pub(crate) fn queue_name(queue: u64) -> String {
     if queue < QUEUES { format!("queue/{queue:02}") } else { format!("delivery/{:02}", queue - QUEUES) }
 }
 

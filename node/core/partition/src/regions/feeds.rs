@@ -230,7 +230,7 @@ impl Regions {
         self.0.as_ref().filter(|regions| !regions.sent.is_empty()).map(|regions| regions.own)
     }
 
-    pub(super) fn sent_to(&self, region: RegionId) -> Option<&SentTo> {
+    pub(crate) fn sent_to(&self, region: RegionId) -> Option<&SentTo> {
         self.0.as_ref()?.sent.get(&region)
     }
 

@@ -82,6 +82,10 @@ impl Read for ShowTrigger {
 }
 
 impl Triggers {
+    pub(crate) fn saved_position(&self, mapping: MappingId) -> Option<&TriggerPosition> {
+        self.0.get(&mapping).map(|trigger| &trigger.position)
+    }
+
     /// Whether the change would change something. A session has seen applied records only, so the applied state can judge it.
     fn judge(&self, change: &TriggerChange, last_change: SequenceNumber) -> Result<bool, Refusal> {
         let known = self.0.get(&change.mapping());

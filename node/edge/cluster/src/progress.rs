@@ -1,0 +1,238 @@
+//! Tracks unfinished background work, and detects work that has stalled (`docs/operating.md`, "Stalled work").
+//!
+//! The monitor in `stator_jobs` lists the work for which this node is responsible, each item with a position. An item
+//! is stalled when its position has not changed for [`WorkKind::stall_limit`]. That time is measured on the node's
+//! monotonic clock, from when this node first saw the item.
+
+mod kind;
+#[cfg(test)]
+mod tests;
+
+pub use kind::WorkKind;
+
+use parking_lot::Mutex;
+use stator_catalog::JobId;
+use stator_item::PartitionId;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    hash::{DefaultHasher, Hash, Hasher},
+    time::Duration,
+};
+
+/// Most samples of a log's end that are kept for one item. Beyond that they are thinned out.
+const LOG_SAMPLES_MAX: usize = 32;
+
+/// Identifies an item of work on one node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct WorkId {
+    pub kind: WorkKind,
+    /// `None` if the work does not belong to one partition.
+    pub partition: Option<PartitionId>,
+    /// Distinguishes items of one kind, for example by the id of an index.
+    pub unit: u128,
+}
+
+impl WorkId {
+    pub fn new(kind: WorkKind, unit: u128) -> WorkId {
+        WorkId { kind, partition: None, unit }
+    }
+
+    pub fn in_partition(kind: WorkKind, partition: PartitionId, unit: u128) -> WorkId {
+        WorkId { kind, partition: Some(partition), unit }
+    }
+
+    pub fn of_job(kind: WorkKind, job: JobId) -> WorkId {
+        WorkId::new(kind, (u128::from(job.created_ms) << 32) | u128::from(job.number))
+    }
+}
+
+/// Ordered by how much attention the work needs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum WorkState {
+    /// A user has disabled it.
+    Paused,
+    /// It waits for a retry that is not due yet, or for other work that is tracked itself. It never stalls.
+    Waiting,
+    Running,
+    Stalled,
+}
+
+/// How the age of an item is determined.
+#[derive(Clone, Copy, Debug)]
+enum AgeSource {
+    FirstSeen,
+    /// The age of the first record after `processed`, in a log that ends at `last`.
+    Log {
+        processed: u64,
+        last: u64,
+    },
+    Known(Duration),
+}
+
+/// One observation of unfinished work.
+#[derive(Clone, Debug)]
+pub struct PendingWork {
+    id: WorkId,
+    name: String,
+    position: u64,
+    state: WorkState,
+    age: AgeSource,
+}
+
+impl PendingWork {
+    /// `name` is for operators, such as "backfill of index orders/by-date". It is also the value of a metric's label,
+    /// so it must not contain quotes. Items of one kind and name are reported as one.
+    pub fn new(id: WorkId, name: String) -> PendingWork {
+        PendingWork { id, name, position: 0, state: WorkState::Running, age: AgeSource::FirstSeen }
+    }
+
+    /// `position` changes when the work advances, and only then.
+    pub fn at(self, position: impl Hash) -> PendingWork {
+        let mut hasher = DefaultHasher::new();
+        position.hash(&mut hasher);
+        PendingWork { position: hasher.finish(), ..self }
+    }
+
+    /// For a consumer that has processed a log up to `processed`, while the log ends at `last`.
+    pub fn in_log(self, processed: u64, last: u64) -> PendingWork {
+        PendingWork { position: processed, age: AgeSource::Log { processed, last }, ..self }
+    }
+
+    /// For work that has a timestamp. The age is only shown, and never makes work count as stalled.
+    pub fn with_age(self, age: Duration) -> PendingWork {
+        PendingWork { age: AgeSource::Known(age), ..self }
+    }
+
+    pub fn waiting_if(self, is_waiting: bool) -> PendingWork {
+        if is_waiting { PendingWork { state: WorkState::Waiting, ..self } } else { self }
+    }
+
+    pub fn paused_if(self, is_paused: bool) -> PendingWork {
+        if is_paused { PendingWork { state: WorkState::Paused, ..self } } else { self }
+    }
+}
+
+/// The items of one kind and name. Each field has the worst value among them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WorkReport {
+    pub kind: WorkKind,
+    pub name: String,
+    pub state: WorkState,
+    /// The age of the oldest unfinished part.
+    pub age: Duration,
+    /// The time since the work last advanced.
+    pub idle: Duration,
+}
+
+/// The history of one item. Times are on the node's monotonic clock.
+struct Tracked {
+    work: PendingWork,
+    first_seen: Duration,
+    advanced_at: Duration,
+    has_started: bool,
+    /// Set by [`Progress::advance`], until the next observation.
+    has_heartbeat: bool,
+    /// Ends of the log that are not processed yet, each with the time at which it was first seen.
+    log_samples: VecDeque<(u64, Duration)>,
+}
+
+impl Tracked {
+    fn new(work: PendingWork, now: Duration) -> Tracked {
+        let log_samples = VecDeque::new();
+        Tracked { work, first_seen: now, advanced_at: now, has_started: false, has_heartbeat: false, log_samples }
+    }
+
+    /// Returns whether the item has advanced, or is not expected to.
+    fn observe(&mut self, work: PendingWork, now: Duration) -> bool {
+        let has_advanced = std::mem::take(&mut self.has_heartbeat) || work.position != self.work.position;
+        let is_healthy = has_advanced || work.state != WorkState::Running;
+        self.has_started |= has_advanced;
+        if is_healthy {
+            self.advanced_at = now;
+        }
+        if let AgeSource::Log { processed, last } = work.age {
+            self.sample_log(processed, last, now);
+        }
+        self.work = work;
+        is_healthy
+    }
+
+    fn sample_log(&mut self, processed: u64, last: u64, now: Duration) {
+        self.log_samples.retain(|(end, _)| *end > processed);
+        if self.log_samples.len() >= LOG_SAMPLES_MAX {
+            self.log_samples = self.log_samples.iter().copied().step_by(2).collect();
+        }
+        if self.log_samples.back().is_none_or(|(end, _)| *end < last) {
+            self.log_samples.push_back((last, now));
+        }
+    }
+
+    fn report(&self, now: Duration) -> WorkReport {
+        let (kind, idle) = (self.work.id.kind, now.saturating_sub(self.advanced_at));
+        let age = match self.work.age {
+            AgeSource::FirstSeen => now.saturating_sub(self.first_seen),
+            AgeSource::Log { .. } => now.saturating_sub(self.log_samples.front().map_or(now, |(_, seen)| *seen)),
+            AgeSource::Known(age) => age,
+        };
+        let state = if idle > kind.stall_limit() { WorkState::Stalled } else { self.work.state };
+        WorkReport { kind, name: self.work.name.clone(), state, age, idle }
+    }
+}
+
+/// The unfinished background work of one node.
+#[derive(Default)]
+pub struct Progress {
+    tracked: Mutex<BTreeMap<WorkId, Tracked>>,
+    reports: Mutex<Vec<WorkReport>>,
+}
+
+impl Progress {
+    /// Replaces the list of unfinished work. `now` is on the node's monotonic clock.
+    pub fn update(&self, pending: Vec<PendingWork>, now: Duration) {
+        let mut tracked = self.tracked.lock();
+        let mut before = std::mem::take(&mut *tracked);
+        let mut healthy_kinds = BTreeSet::new();
+        for work in pending {
+            let id = work.id;
+            let mut item = before.remove(&id).unwrap_or_else(|| Tracked::new(work.clone(), now));
+            if item.observe(work, now) {
+                healthy_kinds.insert(id.kind);
+            }
+            tracked.insert(id, item);
+        }
+        // The remaining items have finished.
+        healthy_kinds.extend(before.keys().map(|id| id.kind));
+        for (id, item) in tracked.iter_mut() {
+            if id.kind.is_queued() && !item.has_started && healthy_kinds.contains(&id.kind) {
+                item.advanced_at = now;
+            }
+        }
+        *self.reports.lock() = merge(tracked.values().map(|item| item.report(now)));
+    }
+
+    /// Records progress that does not show in the item's position. Does nothing if the item is not tracked yet.
+    pub fn advance(&self, id: WorkId) {
+        if let Some(item) = self.tracked.lock().get_mut(&id) {
+            item.has_heartbeat = true;
+        }
+    }
+
+    /// The unfinished work as of the last update: stalled work first, and the oldest first within each state.
+    pub fn reports(&self) -> Vec<WorkReport> {
+        self.reports.lock().clone()
+    }
+}
+
+/// Combines reports of the same kind and name, and sorts them as [`Progress::reports`] does.
+pub fn merge(reports: impl IntoIterator<Item = WorkReport>) -> Vec<WorkReport> {
+    let mut by_name: BTreeMap<(WorkKind, String), WorkReport> = BTreeMap::new();
+    for report in reports {
+        let (state, age, idle) = (report.state, report.age, report.idle);
+        let worst = by_name.entry((report.kind, report.name.clone())).or_insert(report);
+        (worst.state, worst.age, worst.idle) = (worst.state.max(state), worst.age.max(age), worst.idle.max(idle));
+    }
+    let mut merged: Vec<WorkReport> = by_name.into_values().collect();
+    merged.sort_by_key(|report| Reverse((report.state, report.age)));
+    merged
+}

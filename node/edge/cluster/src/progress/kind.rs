@@ -1,0 +1,154 @@
+//! The kinds of background work, with their limits and the advice for operators.
+
+use std::time::Duration;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum WorkKind {
+    Transaction,
+    Table,
+    IndexBackfill,
+    IndexFeed,
+    Mapping,
+    Events,
+    ExpiryBackfill,
+    Expiry,
+    RegionCopy,
+    RegionFeed,
+    AntiEntropy,
+    ArchiveCopy,
+    ArchiveLog,
+    Backup,
+    Restore,
+    Export,
+    Import,
+    ReplicaMove,
+}
+
+impl WorkKind {
+    pub const ALL: [WorkKind; 18] = [
+        WorkKind::Transaction,
+        WorkKind::Table,
+        WorkKind::IndexBackfill,
+        WorkKind::IndexFeed,
+        WorkKind::Mapping,
+        WorkKind::Events,
+        WorkKind::ExpiryBackfill,
+        WorkKind::Expiry,
+        WorkKind::RegionCopy,
+        WorkKind::RegionFeed,
+        WorkKind::AntiEntropy,
+        WorkKind::ArchiveCopy,
+        WorkKind::ArchiveLog,
+        WorkKind::Backup,
+        WorkKind::Restore,
+        WorkKind::Export,
+        WorkKind::Import,
+        WorkKind::ReplicaMove,
+    ];
+
+    /// The name in metrics and in `stator status`.
+    pub fn name(self) -> &'static str {
+        match self {
+            WorkKind::Transaction => "transaction",
+            WorkKind::Table => "table",
+            WorkKind::IndexBackfill => "index_backfill",
+            WorkKind::IndexFeed => "index_feed",
+            WorkKind::Mapping => "mapping",
+            WorkKind::Events => "events",
+            WorkKind::ExpiryBackfill => "expiry_backfill",
+            WorkKind::Expiry => "expiry",
+            WorkKind::RegionCopy => "region_copy",
+            WorkKind::RegionFeed => "region_feed",
+            WorkKind::AntiEntropy => "anti_entropy",
+            WorkKind::ArchiveCopy => "archive_copy",
+            WorkKind::ArchiveLog => "archive_log",
+            WorkKind::Backup => "backup",
+            WorkKind::Restore => "restore",
+            WorkKind::Export => "export",
+            WorkKind::Import => "import",
+            WorkKind::ReplicaMove => "replica_move",
+        }
+    }
+
+    /// Work that does not advance for longer is stalled. Each limit is well above the longest healthy step: a mapping,
+    /// for example, may gather records for 5 minutes, and its function may then run for 15.
+    pub fn stall_limit(self) -> Duration {
+        let minutes = match self {
+            WorkKind::Transaction => 2,
+            WorkKind::Table
+            | WorkKind::IndexBackfill
+            | WorkKind::IndexFeed
+            | WorkKind::ExpiryBackfill
+            | WorkKind::Expiry
+            | WorkKind::RegionCopy
+            | WorkKind::RegionFeed => 10,
+            WorkKind::Mapping
+            | WorkKind::Events
+            | WorkKind::ArchiveCopy
+            | WorkKind::Backup
+            | WorkKind::Restore
+            | WorkKind::Export
+            | WorkKind::Import
+            | WorkKind::ReplicaMove => 30,
+            WorkKind::AntiEntropy => 60,
+            // `--archive-interval` may be an hour.
+            WorkKind::ArchiveLog => 90,
+        };
+        Duration::from_secs(60 * minutes)
+    }
+
+    /// What an operator should do if such work is stalled.
+    pub fn advice(self) -> &'static str {
+        match self {
+            WorkKind::Transaction => {
+                "its items stay locked. Check that all tables of the transaction have leaders, with `stator status \
+                 --partitions`"
+            }
+            WorkKind::Table => {
+                "check that all partitions of the table have leaders, and read the log of the catalog's leader"
+            }
+            WorkKind::IndexBackfill | WorkKind::IndexFeed => {
+                "check that the index's partitions have leaders and enough write capacity"
+            }
+            WorkKind::Mapping => {
+                "records are lost after a day. Read `stator logs FUNCTION`. If the function is not called, create the \
+                 mapping again with TRIM_HORIZON"
+            }
+            WorkKind::Events => "read `stator logs FUNCTION`, and check the function's concurrency and destinations",
+            WorkKind::ExpiryBackfill => "check that the table accepts writes, and that no disk is full",
+            WorkKind::Expiry => {
+                "check the nodes' clocks. A global table expires items only while all regions answer, which `stator \
+                 regions list` shows"
+            }
+            WorkKind::RegionCopy | WorkKind::RegionFeed => {
+                "`stator regions list` shows whether the region answers, and why not"
+            }
+            WorkKind::AntiEntropy => {
+                "tombstones accumulate. The table's anti-entropy line in `stator status` gives the reason"
+            }
+            WorkKind::ArchiveCopy | WorkKind::ArchiveLog | WorkKind::Backup | WorkKind::Restore => {
+                "check that every node can read and write the archive"
+            }
+            WorkKind::Export | WorkKind::Import => {
+                "check that the bucket is reachable, and read the log of the catalog's leader"
+            }
+            WorkKind::ReplicaMove => {
+                "check the disks and the network of the partition's nodes, which `stator status --partitions` lists"
+            }
+        }
+    }
+
+    /// Whether only a few items run at once, each to its end. An item that has not started is then not stalled while
+    /// another one advances.
+    pub(super) fn is_queued(self) -> bool {
+        matches!(
+            self,
+            WorkKind::ExpiryBackfill
+                | WorkKind::Backup
+                | WorkKind::Restore
+                | WorkKind::Export
+                | WorkKind::Import
+                | WorkKind::ReplicaMove
+        )
+    }
+}

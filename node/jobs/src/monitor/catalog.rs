@@ -1,0 +1,145 @@
+//! Unfinished work that the catalog's leader drives.
+//!
+//! Work that depends on a backfill or a copy is listed as waiting, because the partitions' leaders track those.
+
+use super::describe;
+use stator_catalog::{
+    Catalog, GlobalTable, IndexStatus, MappingState, ReplicaStatus, TableDescription, TableStatus,
+    anti_entropy::is_replicated,
+    archive::{BackupState, ChainId, ChainState, RestoreSource},
+    loading::is_loading,
+};
+use stator_cluster::progress::{PendingWork, WorkId, WorkKind};
+use stator_item::{PartitionId, TableId};
+
+pub(super) fn pending(catalog: &Catalog) -> Vec<PendingWork> {
+    let mut pending = Vec::new();
+    for table in catalog.tables() {
+        table_changes(catalog, table, &mut pending);
+    }
+    mapping_changes(catalog, &mut pending);
+    anti_entropy(catalog, &mut pending);
+    backups(catalog, &mut pending);
+    restores(catalog, &mut pending);
+    exports_and_imports(catalog, &mut pending);
+    replica_moves(catalog, &mut pending);
+    pending
+}
+
+fn work(kind: WorkKind, unit: u64, name: String) -> PendingWork {
+    PendingWork::new(WorkId::new(kind, unit.into()), name)
+}
+
+/// Whether a replica of the table is being added or removed.
+fn are_replicas_changing(global: &GlobalTable) -> bool {
+    global.replicas.values().any(|replica| {
+        matches!(
+            replica.status,
+            ReplicaStatus::Creating | ReplicaStatus::Deleting { .. } | ReplicaStatus::Disassociating
+        )
+    })
+}
+
+/// Whether the partitions are still copying their items for the chain.
+fn is_copying(catalog: &Catalog, table: TableId, chain: ChainId) -> bool {
+    catalog.archive.chain(table, chain).is_some_and(|chain| chain.is_written() && !chain.is_copied())
+}
+
+fn table_changes(catalog: &Catalog, table: &TableDescription, pending: &mut Vec<PendingWork>) {
+    let change = |name: &str| work(WorkKind::Table, table.id.0, format!("{name} of table {}", table.name));
+    if table.status != TableStatus::Active {
+        let (name, is_waiting) = match table.status {
+            TableStatus::Creating => ("creation", is_loading(catalog, table.id)),
+            TableStatus::Deleting => ("deletion", catalog.archive.is_writing(table.id)),
+            _ => ("update", false),
+        };
+        pending.push(change(name).at((name, table.version)).waiting_if(is_waiting));
+        return;
+    }
+    if table.time_to_live.as_ref().is_some_and(|time_to_live| time_to_live.is_changing()) {
+        pending.push(change("time to live change").at(table.version).waiting_if(table.expiry_attribute().is_some()));
+    } else if catalog.regions().table(table.id).is_some_and(|global| are_replicas_changing(global)) {
+        pending.push(change("replica change").waiting_if(true));
+    }
+    for index in table.global_indexes.iter().filter(|index| !index.is_queryable()) {
+        let name = if index.status == IndexStatus::Deleting { "deletion" } else { "creation" };
+        let change = work(WorkKind::Table, index.id.0, format!("{name} of index {}/{}", table.name, index.name));
+        pending.push(change.at(name).waiting_if(index.status == IndexStatus::Backfilling));
+    }
+}
+
+fn mapping_changes(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
+    for mapping in catalog.mappings().iter() {
+        if !matches!(mapping.state, MappingState::Enabled | MappingState::Disabled) {
+            let name = format!("mapping {} of table {} ({})", mapping.id, mapping.table_name, mapping.state.name());
+            pending.push(PendingWork::new(WorkId::new(WorkKind::Mapping, mapping.id.0), name).at(mapping.version));
+        }
+    }
+}
+
+fn anti_entropy(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
+    for (table, global) in catalog.regions().tables().filter(|(table, _)| is_replicated(catalog, *table)) {
+        let Some(pass) = catalog.anti_entropy.tables.get(&table).and_then(|passes| passes.running.as_ref()) else {
+            continue;
+        };
+        let id = WorkId::new(WorkKind::AntiEntropy, (u128::from(table.0) << 64) | u128::from(pass.number));
+        let name = format!("anti-entropy pass over {}", describe(catalog, table));
+        pending.push(PendingWork::new(id, name).at(pass.step).waiting_if(are_replicas_changing(global)));
+    }
+}
+
+fn backups(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
+    for chain in catalog.archive.chains.values().filter(|chain| chain.is_written() && !chain.is_copied()) {
+        let name = format!("copy of table {} to the archive", chain.table_name);
+        pending.push(work(WorkKind::ArchiveCopy, chain.id.0, name).waiting_if(chain.state == ChainState::Open));
+    }
+    for backup in catalog.archive.backups.values() {
+        let (name, is_waiting) = match backup.state {
+            BackupState::Creating => ("backup", is_copying(catalog, backup.table.id, backup.chain)),
+            BackupState::Deleted => ("deletion of backup", false),
+            BackupState::Available | BackupState::Failed(_) => continue,
+        };
+        let name = format!("{name} {} of table {}", backup.id, backup.table.name);
+        let work = PendingWork::new(WorkId::of_job(WorkKind::Backup, backup.id), name);
+        pending.push(work.at(backup.moment.is_some()).waiting_if(is_waiting));
+    }
+}
+
+fn restores(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
+    for table in catalog.archive.restores.keys() {
+        let Some(restore) = catalog.archive.restore(*table) else { continue };
+        let is_waiting = match restore.source {
+            RestoreSource::Chain(source, chain) => is_copying(catalog, source, chain),
+            RestoreSource::Backup(_) | RestoreSource::Manifest { .. } => false,
+        };
+        let name = format!("restore of table {}", restore.table_name);
+        pending.push(work(WorkKind::Restore, table.0, name).at(restore.progress.items).waiting_if(is_waiting));
+    }
+}
+
+fn exports_and_imports(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
+    for export in catalog.exports.in_progress() {
+        let name = format!("export {} of {}", export.id, describe(catalog, export.table));
+        let is_waiting = export.chains.iter().any(|(chain, _)| is_copying(catalog, export.table, *chain));
+        let work = PendingWork::new(WorkId::of_job(WorkKind::Export, export.id), name);
+        pending.push(work.at((export.read_bytes, export.files.len())).waiting_if(is_waiting));
+    }
+    let imports = catalog.imports.in_progress().map(|job| ("import", job.id, job.table, &job.progress));
+    let bulk = catalog.bulk_operations.in_progress().map(|job| ("bulk operation", job.id, job.table, &job.progress));
+    for (name, id, table, progress) in imports.chain(bulk) {
+        let name = format!("{name} {id} into {}", describe(catalog, table));
+        let position = (progress.objects.len(), progress.records, progress.items);
+        pending.push(PendingWork::new(WorkId::of_job(WorkKind::Import, id), name).at(position));
+    }
+}
+
+/// Moves have no position in the catalog. The placement controller reports the progress of their snapshots.
+fn replica_moves(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
+    for (id, _) in catalog.plans() {
+        let name = match catalog.partition(id).filter(|_| id != PartitionId::CATALOG) {
+            Some(partition) => format!("replica move of partition {id} of {}", describe(catalog, partition.table)),
+            None => "replica move of the catalog".to_owned(),
+        };
+        pending.push(PendingWork::new(WorkId::in_partition(WorkKind::ReplicaMove, id, 0), name));
+    }
+}
