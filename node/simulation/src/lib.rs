@@ -7,6 +7,7 @@ pub mod clock;
 pub mod cluster;
 pub mod cross_feature;
 pub mod disk;
+pub mod drain;
 pub mod faults;
 pub mod functions;
 mod limits;

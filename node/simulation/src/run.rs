@@ -5,6 +5,7 @@ use crate::{
     client::Client,
     cluster::Cluster,
     cross_feature::{self, CrossFeature},
+    drain::drained,
     faults::{Kind, Planned, heal, torment, while_healing},
     limits::{lift, limit},
     network::{Weather, Wires},
@@ -321,7 +322,7 @@ async fn look_back(
         neighbour.check().await?;
     }
     match damage(cluster).as_slice() {
-        [] => Ok(()),
+        [] => drained(cluster).await,
         found => Err(format!("rows are damaged: {}", found.join("; "))),
     }
 }

@@ -5,6 +5,7 @@ mod cold_rows;
 mod function_logs;
 mod indexes;
 mod placement;
+mod progress;
 mod regions;
 mod scaling;
 mod schedules;

@@ -1,0 +1,89 @@
+//! The monitor of background work on a running node.
+
+use serde_json::{Value as Json, json};
+use stator_api::Operation;
+use stator_catalog::{Change, MappingChange, MappingId, MappingSettings, StartingPosition};
+use stator_cluster::progress::{WorkKind, WorkState};
+use stator_item::NodeId;
+use stator_jobs::AllSettings;
+use stator_simulation::{
+    cluster::Cluster,
+    drain::{drained, reports},
+    functions::{BROKEN, SOUND, arn},
+    run::run_calm,
+};
+use std::{sync::Arc, time::Duration};
+use tokio::time::sleep;
+
+const NODE: NodeId = NodeId(1);
+const MAPPING: MappingId = MappingId(1);
+const SETTLE: Duration = Duration::from_secs(10);
+
+async fn request(cluster: &Cluster, operation: Operation, body: Json) {
+    let gateway = cluster.gateway(NODE).expect("the node runs");
+    let (status, reply) = gateway.ask(operation, body.to_string().into_bytes().into()).await;
+    assert_eq!(status, 200, "{reply:?}");
+    sleep(SETTLE).await;
+}
+
+async fn change_mapping(cluster: &Cluster, change: MappingChange) {
+    let node = cluster.node(NODE).expect("the node runs");
+    node.change(Change::Mapping(Box::new(change)), node.deadline(SETTLE)).await.expect("the change is valid");
+    sleep(SETTLE).await;
+}
+
+fn states(cluster: &Cluster) -> Vec<(WorkKind, WorkState)> {
+    reports(cluster).iter().map(|work| (work.kind, work.state)).collect()
+}
+
+async fn block_pause_and_fix_a_mapping(cluster: Arc<Cluster>) {
+    cluster.add(1.0).await.expect("a node");
+    let create = json!({
+        "TableName": "orders", "BillingMode": "PAY_PER_REQUEST",
+        "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}],
+        "AttributeDefinitions": [{"AttributeName": "pk", "AttributeType": "S"}],
+        "StreamSpecification": {"StreamEnabled": true, "StreamViewType": "NEW_IMAGE"},
+    });
+    request(&cluster, Operation::CreateTable, create).await;
+    let catalog = cluster.newest_catalog().expect("the node runs");
+    let table = catalog.table("orders").expect("the table exists");
+    let create = MappingChange::Create {
+        id: MAPPING,
+        table: table.id,
+        stream: table.stream().expect("the table has a stream").label,
+        starting: StartingPosition::TrimHorizon,
+        settings: MappingSettings::new(arn(BROKEN)),
+        enabled: true,
+        tags: [].into(),
+    };
+    change_mapping(&cluster, create).await;
+    assert!(states(&cluster).is_empty(), "an idle mapping has no work");
+
+    request(&cluster, Operation::PutItem, json!({"TableName": "orders", "Item": {"pk": {"S": "a"}}})).await;
+    cluster.jump(NODE, 3_600_000);
+    sleep(SETTLE).await;
+    assert_eq!(states(&cluster), [(WorkKind::Mapping, WorkState::Running)], "a clock jump is not a stall");
+    cluster.set_clocks_right();
+    sleep(WorkKind::Mapping.stall_limit()).await;
+    assert_eq!(states(&cluster), [(WorkKind::Mapping, WorkState::Stalled)]);
+    assert!(reports(&cluster)[0].name.ends_with("from table orders to function broken"));
+    assert!(drained(&cluster).await.is_err());
+
+    let update = |function: &str, enabled: bool| MappingChange::Update {
+        id: MAPPING,
+        settings: MappingSettings::new(arn(function)),
+        enabled: Some(enabled),
+    };
+    change_mapping(&cluster, update(BROKEN, false)).await;
+    assert_eq!(drained(&cluster).await, Ok(()));
+    assert_eq!(states(&cluster), [(WorkKind::Mapping, WorkState::Paused)]);
+
+    change_mapping(&cluster, update(SOUND, true)).await;
+    assert_eq!(drained(&cluster).await, Ok(()));
+    assert!(states(&cluster).is_empty());
+}
+
+#[test]
+fn blocked_mapping_is_stalled_until_it_is_disabled_or_fixed() {
+    run_calm(1, AllSettings::default(), block_pause_and_fix_a_mapping);
+}
