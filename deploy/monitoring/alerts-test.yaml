@@ -186,3 +186,19 @@ tests:
         eval_time: 8m
         exp_samples:
           - {labels: '{alertname="StatorRegionUnreachable", severity="ticket", region="eu"}', value: 1}
+
+  - name: a backfill is slow, a transaction stalls briefly, and an anti-entropy pass stalls for good
+    interval: 1m
+    input_series:
+      - {series: 'stator_work_oldest_age_seconds{job="stator", cluster="c", instance="1", kind="index_backfill"}', values: 86400+60x20}
+      - {series: 'stator_work_stalled_seconds{job="stator", cluster="c", instance="1", kind="index_backfill"}', values: 0x20}
+      - {series: 'stator_work_stalled_seconds{job="stator", cluster="c", instance="1", kind="transaction", work="transaction in table t"}', values: 130 190 stale}
+      - {series: 'stator_work_stalled_seconds{job="stator", cluster="c", instance="2", kind="anti_entropy", work="anti-entropy pass over table t"}', values: 3610+60x20}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="StatorWorkStalled", severity="ticket", kind="anti_entropy", work="anti-entropy pass over table t"}', value: 1}

@@ -96,3 +96,14 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.cluster }} cannot reach region {{ $labels.region }}"
           runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorregionunreachable
+
+      # The node applies the limit of each kind of work. Slow work that advances and disabled mappings stay at 0.
+      - alert: StatorWorkStalled
+        expr: |
+          max by (cluster, kind, work) (stator_work_stalled_seconds) > 0
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "In cluster {{ $labels.cluster }}, {{ $labels.work }} does not advance; stator status says what to do"
+          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorworkstalled

@@ -19,6 +19,7 @@ mod status;
 mod tables;
 mod tail;
 mod token;
+mod work;
 
 pub use backups::kind_name;
 pub use health::serve_health;

@@ -19,8 +19,6 @@ pub const ANTI_ENTROPY_FORMAT: u32 = 5;
 pub const LISTED_BYTES_MAX: usize = 64 << 10;
 const ALL_LISTED_BYTES_MAX: usize = 2 << 20;
 const PROBLEM_CHARS_MAX: usize = 500;
-/// A pass that makes no progress for this long needs an operator, because tombstones accumulate meanwhile.
-pub const STALLED_MS_MAX: u64 = 86_400_000;
 
 /// The passes of all global tables.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ use super::{Administration, CHANGE_MAX, conflicts::key_json, refused};
 use crate::show;
 use stator_catalog::{
     Catalog, Outcome, TableDescription,
-    anti_entropy::{ANTI_ENTROPY_FORMAT, Pass, PassChange, Resolution, STALLED_MS_MAX, TablePasses, is_replicated},
+    anti_entropy::{ANTI_ENTROPY_FORMAT, Pass, PassChange, Resolution, TablePasses, is_replicated},
 };
 use stator_item::RegionId;
 use stator_proto::admin::{
@@ -163,7 +163,7 @@ pub(super) fn verifications(catalog: &Catalog, now_ms: u64) -> Vec<Verification>
 /// The findings that need an operator, as `stator status` shows them.
 pub(super) fn warnings(verifications: &[Verification], data: &Path) -> Vec<String> {
     let mut warnings = Vec::new();
-    for Verification { table, running, undecided, stalled_ms, .. } in verifications {
+    for Verification { table, undecided, .. } in verifications {
         if *undecided > 0 {
             let (count, lists) =
                 (show::count(*undecided), show::command(&format!("regions differences {table}"), data));
@@ -172,29 +172,6 @@ pub(super) fn warnings(verifications: &[Verification], data: &Path) -> Vec<Strin
                  delete"
             ));
         }
-        if let Some(pass) = running.as_ref().filter(|_| *stalled_ms > STALLED_MS_MAX) {
-            let problem = if pass.problem.is_empty() { "read the log of the catalog's leader" } else { &pass.problem };
-            warnings.push(format!(
-                "table {table} cannot be compared between regions for {}, so its tombstones accumulate: {problem}",
-                show::duration(*stalled_ms)
-            ));
-        }
     }
     warnings
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn pass_that_is_stalled_for_a_day_gives_a_warning_with_its_problem() {
-        let pass = Pass { problem: Some("region eu rejects the request".to_owned()), ..Pass::default() };
-        let passes = TablePasses { running: Some(pass), finished: None, progress_ms: 1_000 };
-        let at = |now_ms| warnings(&[verification("orders", &passes, now_ms)], Path::new("/data"));
-        assert_eq!(at(1_000 + STALLED_MS_MAX), Vec::<String>::new());
-        let expected = "table orders cannot be compared between regions for 1d 1h, so its tombstones accumulate: \
-                        region eu rejects the request";
-        assert_eq!(at(3_601_000 + STALLED_MS_MAX), [expected]);
-    }
 }

@@ -7,13 +7,14 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Administration, SILENCE_MAX, backups};
+use super::{Administration, SILENCE_MAX, backups, work};
 use crate::settings::size::Size;
 use prost::Message;
 use stator_catalog::{Accelerated, Catalog, ReplicaStatus, cluster::name_nodes};
 use stator_cluster::{
     NoMajority,
     health::{self, STREAM_QUOTA_WARN_PERCENT},
+    progress::WorkReport,
 };
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_partition::streams::stream_bytes;
@@ -75,6 +76,7 @@ async fn own_health(admin: &Administration, probe: bool) -> NodeHealth {
         without_majority: without_majority.iter().map(|group| group.0).collect(),
         stream_bytes: streams.collect(),
         stream_quota_bytes: health::stream_quota_bytes(&admin.node),
+        work: work::encode(&admin.node.progress.reports()),
         archive_failure: backups::health::own_failure(admin, &catalog, probe).await,
     }
 }
@@ -146,6 +148,11 @@ impl ClusterHealth {
         let own = self.reports.get(&asked).map(silent);
         let agreeing = self.reports.values().filter(|report| Some(silent(report)) == own);
         agreeing.flat_map(|report| report.without_majority.iter().copied()).collect()
+    }
+
+    /// The unfinished background work of all nodes.
+    pub fn work(&self) -> Vec<WorkReport> {
+        work::decode(self.reports.values().flat_map(|report| &report.work))
     }
 
     /// The size of all streams, counting one replica of each partition.

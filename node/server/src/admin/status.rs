@@ -3,6 +3,7 @@
 use super::{
     Administration, anti_entropy, backups,
     health::{cluster_health, failed_replicas},
+    work,
 };
 use crate::{health, show};
 use futures::future::join_all;
@@ -42,7 +43,7 @@ impl Administration {
         let catalog = self.node.catalog();
         let (seen, of_nodes) = tokio::join!(self.look(&catalog), cluster_health(self, true));
         let of_archive = backups::health::warnings(self, &catalog, &of_nodes);
-        let streams = of_nodes.streams(&catalog);
+        let (streams, unfinished) = (of_nodes.streams(&catalog), of_nodes.work());
         let table = |description: &TableDescription, partitions: &[Partition]| Table {
             stream_bytes: streams.by_table.get(&description.id).copied().unwrap_or(0),
             ..seen.table(&catalog, description, partitions)
@@ -79,9 +80,11 @@ impl Administration {
                 of_nodes.warnings(&answering),
                 streams.warnings(),
                 self.warnings(&catalog),
+                work::warnings(&unfinished),
             ]
             .concat(),
             streams: Some(streams.all),
+            work: work::encode(&unfinished),
             verifications,
             archive: backups::health::place(&self.archive, &catalog),
             failing_functions: health::failing_functions(&catalog),

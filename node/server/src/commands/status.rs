@@ -1,6 +1,7 @@
 //! `stator status`: whether the cluster is well, what to do if not, and the cluster at a glance; or all that as JSON.
 
 pub mod verdict;
+mod work;
 
 use super::connection::{reach, told};
 use crate::{
@@ -127,6 +128,7 @@ fn print(status: &StatusReply, with_partitions: bool) {
     show::line("");
     show::nodes(&status.nodes);
     tables(&status.tables);
+    work::print(&status.work);
     if with_partitions {
         let heads = ["PARTITION", "TABLE", "EPOCH", "LEADER", "REPLICAS ON NODES", "LAG", "ITEMS", "SIZE"];
         section(&heads, status.partitions.iter().map(partition).collect());
@@ -248,6 +250,7 @@ fn as_json(status: &StatusReply) -> Value {
         "partitions": partitions.collect::<Vec<_>>(), "failing_functions": failing.collect::<Vec<_>>(),
         "archive": archive, "streams": status.streams.map(streams_as_json),
         "anti_entropy": status.verifications.iter().map(super::anti_entropy::status_json).collect::<Vec<_>>(),
+        "work": status.work.iter().map(work::as_json).collect::<Vec<_>>(),
         "storage": {
             "log_bytes": storage.log_bytes, "rows_bytes": storage.rows_bytes, "free_bytes": storage.free_bytes,
             "cache_bytes": storage.cache_bytes, "write_buffers_bytes": storage.write_buffers_bytes,

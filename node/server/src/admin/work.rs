@@ -1,0 +1,91 @@
+//! Unfinished background work in health reports and in the status.
+
+use crate::show;
+use stator_cluster::progress::{WorkKind, WorkReport, WorkState, merge};
+use stator_proto::admin::{BackgroundWork, background_work::State};
+use std::time::Duration;
+
+/// Most entries in a node's report, and in the status. Stalled work comes first.
+const ENTRIES_MAX: usize = 100;
+/// Most warnings that name stalled work.
+const WARNINGS_MAX: usize = 10;
+
+pub(super) fn encode(reports: &[WorkReport]) -> Vec<BackgroundWork> {
+    let entries = reports.iter().take(ENTRIES_MAX).map(|report| {
+        let state = match report.state {
+            WorkState::Paused => State::Paused,
+            WorkState::Waiting => State::Waiting,
+            WorkState::Running => State::Running,
+            WorkState::Stalled => State::Stalled,
+        };
+        BackgroundWork {
+            kind: report.kind.name().to_owned(),
+            name: report.name.clone(),
+            state: state.into(),
+            age_ms: report.age.as_millis() as u64,
+            idle_ms: report.idle.as_millis() as u64,
+        }
+    });
+    entries.collect()
+}
+
+/// Merges the entries of all nodes. Kinds that only a newer release knows are left out.
+pub(super) fn decode<'a>(entries: impl Iterator<Item = &'a BackgroundWork>) -> Vec<WorkReport> {
+    merge(entries.filter_map(|entry| {
+        let state = match entry.state() {
+            State::Paused => WorkState::Paused,
+            State::Waiting => WorkState::Waiting,
+            State::Running => WorkState::Running,
+            State::Stalled => WorkState::Stalled,
+        };
+        Some(WorkReport {
+            kind: WorkKind::ALL.into_iter().find(|kind| kind.name() == entry.kind)?,
+            name: entry.name.clone(),
+            state,
+            age: Duration::from_millis(entry.age_ms),
+            idle: Duration::from_millis(entry.idle_ms),
+        })
+    }))
+}
+
+/// The warnings give the limit instead of the current time, so that they are the same on every node and at every call.
+pub(super) fn warnings(reports: &[WorkReport]) -> Vec<String> {
+    let mut stalled: Vec<&WorkReport> = reports.iter().filter(|report| report.state == WorkState::Stalled).collect();
+    stalled.sort_by_key(|report| (report.kind, report.name.clone()));
+    let named = stalled.iter().take(WARNINGS_MAX).map(|report| {
+        let (limit, advice) = (show::duration(report.kind.stall_limit().as_millis() as u64), report.kind.advice());
+        let page = "docs/operations.md#statorworkstalled";
+        format!("{} has not advanced for more than {limit}: {advice}. See {page}", report.name)
+    });
+    let more = "more background work is stalled: `stator status --json` lists it under `work`";
+    named.chain((stalled.len() > WARNINGS_MAX).then(|| more.to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(name: &str, state: WorkState) -> WorkReport {
+        let time = Duration::from_secs(700);
+        WorkReport { kind: WorkKind::IndexBackfill, name: name.to_owned(), state, age: time, idle: time }
+    }
+
+    #[test]
+    fn work_that_is_stalled_on_one_node_gives_one_warning_with_its_name() {
+        let first = encode(&[report("backfill of index t/a", WorkState::Running), report("b", WorkState::Paused)]);
+        let second = encode(&[report("backfill of index t/a", WorkState::Stalled), report("c", WorkState::Waiting)]);
+        assert!(warnings(&decode(first.iter())).is_empty());
+        let merged = decode(first.iter().chain(&second));
+        assert_eq!(merged.len(), 3);
+        assert_eq!(merged, decode(second.iter().chain(&first)));
+        let found = warnings(&merged);
+        assert_eq!(found.len(), 1);
+        assert!(found[0].starts_with("backfill of index t/a has not advanced for more than 10m: check "), "{found:?}");
+    }
+
+    #[test]
+    fn entries_and_warnings_are_bounded() {
+        let many: Vec<WorkReport> = (0..500).map(|number| report(&format!("t{number}"), WorkState::Stalled)).collect();
+        assert_eq!((encode(&many).len(), warnings(&many).len()), (ENTRIES_MAX, WARNINGS_MAX + 1));
+    }
+}

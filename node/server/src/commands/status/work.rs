@@ -1,0 +1,25 @@
+//! Unfinished background work, as `stator status` prints it.
+
+use crate::show;
+use serde_json::{Value, json};
+use stator_proto::admin::BackgroundWork;
+
+/// Younger work is left out of the text, because a busy cluster always has some.
+const SHOWN_AGE_MS_MIN: u64 = 60_000;
+
+fn state(work: &BackgroundWork) -> String {
+    work.state().as_str_name().to_lowercase()
+}
+
+pub(super) fn print(all: &[BackgroundWork]) {
+    let shown = all.iter().filter(|work| work.age_ms.max(work.idle_ms) >= SHOWN_AGE_MS_MIN);
+    let rows = shown
+        .map(|work| vec![work.name.clone(), state(work), show::duration(work.age_ms), show::duration(work.idle_ms)]);
+    super::section(&["BACKGROUND WORK", "STATE", "AGE", "IDLE"], rows.collect());
+}
+
+pub(super) fn as_json(work: &BackgroundWork) -> Value {
+    json!({
+        "kind": work.kind, "name": work.name, "state": state(work), "age_ms": work.age_ms, "idle_ms": work.idle_ms,
+    })
+}
