@@ -119,6 +119,11 @@ impl NodeSettings {
         self.peers.iter().flat_map(|peers| &peers.join).map(|joining| joining.address.clone()).collect()
     }
 
+    fn invocation(&self, is_tls: bool) -> stator_invocation::Settings {
+        let policies_are_enforced = self.authentication == Authentication::Verify;
+        stator_invocation::Settings { policies_are_enforced, ..self.functions.invocation(is_tls) }
+    }
+
     fn gateway(&self) -> stator_gateway::Settings {
         let memory = self.memory_budget();
         stator_gateway::Settings {
@@ -288,8 +293,8 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     background.extend(sockets.signpost.map(|signpost| tokio::spawn(signpost.keep())));
     let (plain, plain_address) = Sockets::plain(is_tls, client_address).await?;
     let opened_parts = (&opened.environment, &mut opened.registry);
-    let functions =
-        functions::open((&node_settings.functions, is_tls), &node_settings.data, plain_address, &node, opened_parts)?;
+    let function_settings = (&node_settings.functions, node_settings.invocation(is_tls));
+    let functions = functions::open(function_settings, &node_settings.data, plain_address, &node, opened_parts)?;
     let archive = node_settings.stores.open(&node, &mut opened.registry);
     stator_jobs::start(&node, &settings, functions.for_jobs(), &archive, &mut opened.registry);
     let memory = start_cache(&node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);

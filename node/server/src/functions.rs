@@ -33,13 +33,12 @@ impl ErrorLog for ImportLog {
 
 /// Makes them; nothing runs before the first event.
 pub fn open(
-    (chosen, is_tls): (&FunctionSettings, bool),
+    (chosen, settings): (&FunctionSettings, stator_invocation::Settings),
     data: &Path,
     plain_address: SocketAddr,
     node: &Arc<Node>,
     (environment, registry): (&Environment, &mut Registry),
 ) -> Result<NodeFunctions, ServerError> {
-    let settings = chosen.invocation(is_tls);
     let mut runner_settings = RunnerSettings::new(data.to_path_buf());
     chosen.adjust(&mut runner_settings);
     if let Some(identity) = node.catalog().identity() {

@@ -304,6 +304,8 @@ schedules! {
     DESTINATIONS = "destinations", triggers::destinations;
     /// A table is the destination of its own trigger, so each report is a record that is given up as well.
     OWN_DESTINATION = "own-destination", triggers::own_destination;
+    /// The policy of a destination table denies writes for a while.
+    DENIED_DESTINATION = "denied-destination", triggers::denied_destination;
     /// A leader dies in the middle of a long backlog; many triggers save their positions through a short queue.
     SAVED_POSITIONS = "saved-positions", triggers::saved_positions;
     /// A mapping reaches a partition before its stream does, and still gets all records.

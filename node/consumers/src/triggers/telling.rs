@@ -1,12 +1,12 @@
 //! Tells a mapping's destination about records that were discarded.
 
-use super::Triggers;
+use super::{Triggers, function_name};
 use bytes::Bytes;
 use futures::future::join_all;
 use stator_catalog::{Destination, Mapping, TableDescription};
 use stator_changelog::{ChangedBy, HOPS_MAX};
 use stator_cluster::{Consistency, Deadline};
-use stator_invocation::{InvokeError, Invoked};
+use stator_invocation::{InvokeError, Invoked, denies_put_item};
 use stator_item::{Item, Key, KeyPart, Uuid, Value, row};
 use stator_partition::{
     Refusal,
@@ -28,6 +28,8 @@ pub(super) enum TellError {
     Failed,
     #[error("there is no such table, or its key is not a string alone")]
     NoTable,
+    #[error("the table's policy denies PutItem to the function's role")]
+    Denied,
     #[error("{0}")]
     Refused(#[from] Refusal),
 }
@@ -66,6 +68,9 @@ impl<'a> Telling<'a> {
             }
             Some(Destination::Table(table)) => {
                 let table = self.table(table).await?;
+                if self.is_denied(&table) {
+                    return Err(TellError::Denied);
+                }
                 let items = discard.items(&table.key.hash.name, telling);
                 for some in items.chunks(PUTS_AT_ONCE) {
                     let puts = join_all(some.iter().map(|item| self.put(&table, item, discard))).await;
@@ -74,6 +79,14 @@ impl<'a> Telling<'a> {
                 Ok(())
             }
         }
+    }
+
+    fn is_denied(&self, table: &TableDescription) -> bool {
+        let (catalog, name) = (self.triggers.node.catalog(), function_name(&self.mapping.settings.function));
+        // A deleted function has no role, so only statements for all principals apply to it.
+        let role = catalog.functions().get(name).map_or("", |function| &function.latest.configuration.role);
+        let now_ms = self.triggers.node.environment().clock.wall_ms();
+        self.triggers.policies_are_enforced && denies_put_item(&catalog, table, name, role, now_ms)
     }
 
     fn deadline(&self) -> Deadline {

@@ -212,8 +212,10 @@ impl Destinations<'_> {
                 if !table.has_only_string_hash_key() {
                     return rejected("the table's key is not a string hash key alone");
                 }
-                let caller = Caller::session(&self.owner.account_id, &delivery.role, &message.function);
-                if self.denies_put_item(&functions.tables.catalog(), &table, &caller) {
+                let (catalog, now_ms) = (functions.tables.catalog(), functions.environment.clock.wall_ms());
+                if functions.settings.policies_are_enforced
+                    && denies_put_item(&catalog, &table, &message.function, &delivery.role, now_ms)
+                {
                     return rejected("the table's policy denies PutItem to the function's role");
                 }
                 match self.write_items(&table, message, &delivery.request_id, deadline).await {
@@ -224,17 +226,6 @@ impl Destinations<'_> {
             }
             None => rejected("the ARN names no function or table of this cluster"),
         }
-    }
-
-    fn denies_put_item(&self, catalog: &Catalog, table: &TableDescription, caller: &Caller) -> bool {
-        let Some(stored) = catalog.resource_policies().get(table.id, None) else { return false };
-        // A stored policy that cannot be parsed comes from a newer release. Deny, to be safe.
-        let Ok(policy) = Policy::parse(&stored.document) else { return true };
-        let resource = self.owner.table_arn(&table.name);
-        let now_ms = self.functions.environment.clock.wall_ms();
-        // The node itself writes, so the request has no source address, and counts as secure.
-        let action = "dynamodb:PutItem";
-        policy.denies(&Request { caller, action, resource: &resource, now_ms, is_secure: true, source: None })
     }
 
     /// Writes a message under its event's request id, so that a repeated delivery adds no item. A dead letter that
@@ -276,6 +267,18 @@ impl Functions {
     pub(crate) fn new_request_id(&self) -> String {
         Uuid(self.environment.random.next_u128()).to_string()
     }
+}
+
+/// Whether a destination table's policy denies `PutItem` to a function. `role` is the ARN of its execution role.
+pub fn denies_put_item(catalog: &Catalog, table: &TableDescription, function: &str, role: &str, now_ms: u64) -> bool {
+    let Some(stored) = catalog.resource_policies().get(table.id, None) else { return false };
+    // A stored policy that cannot be parsed comes from a newer release. Deny, to be safe.
+    let (Ok(policy), Some(identity)) = (Policy::parse(&stored.document), catalog.identity()) else { return true };
+    let owner = Owner::from(identity);
+    let (caller, resource) = (Caller::session(&owner.account_id, role, function), owner.table_arn(&table.name));
+    // The node itself writes, so the request has no source address, and counts as secure.
+    let action = "dynamodb:PutItem";
+    policy.denies(&Request { caller: &caller, action, resource: &resource, now_ms, is_secure: true, source: None })
 }
 
 /// The text of the non-empty object `record` with the payloads as further members, and the names of those payloads

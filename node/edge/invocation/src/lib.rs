@@ -29,6 +29,7 @@ mod system_items;
 
 pub use code::{CODE_PATH, StoredCode};
 pub use credentials::FunctionCredentials;
+pub use destinations::denies_put_item;
 pub use functions::{Answer, Functions, FunctionsParts, RequestContext, Runs};
 pub use invoke::log_group;
 pub use invoker::{InvokeError, Invoked, Invoker};

@@ -30,6 +30,8 @@ pub struct Settings {
     pub log_bytes_max: usize,
     /// Clients reach this node by HTTPS. Default: no.
     pub is_tls: bool,
+    /// Whether the policies of destination tables apply. Default: yes.
+    pub policies_are_enforced: bool,
 }
 
 impl Settings {
@@ -55,6 +57,7 @@ impl Default for Settings {
             log_retention_days: Some(14),
             log_bytes_max: 32 << 20,
             is_tls: false,
+            policies_are_enforced: true,
         }
     }
 }

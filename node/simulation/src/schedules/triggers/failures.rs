@@ -7,11 +7,13 @@ use crate::{
         Played,
         asking::{attributes, keys, make_streamed, make_table, unequal},
         consumers::{ALONE, DAY_MS, add_index, count, delete_index, fill, unrest, with_partitions},
-        stage::{Stage, play_on},
+        stage::{AMPLE, Stage, play_on},
     },
 };
 use serde_json::{Value as Json, json};
-use stator_catalog::{Destination, MappingSettings, ProcessingResult, StartingPosition::TrimHorizon};
+use stator_catalog::{
+    Change, Destination, MappingSettings, ProcessingResult, ResourcePolicyChange, StartingPosition::TrimHorizon,
+};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -112,6 +114,26 @@ pub(in crate::schedules) fn destinations(seed: u64) -> Played {
         for (table, expected) in [(Stage::TABLE, RECORDS as u64), ("late", RECORDS as u64), ("ranges", 0)] {
             played.note(unequal(table, count(stage, table, None).await, expected));
         }
+        played
+    })
+}
+
+pub(in crate::schedules) fn denied_destination(seed: u64) -> Played {
+    play_on(&ALONE, seed, with_partitions(1), async |stage| {
+        let (mut played, node) = (Played::default(), stage.cluster.node(ALONE[0]).expect("it runs"));
+        let until_s = node.environment().clock.wall_ms() / 1_000 + 20;
+        let until = json!({"DateLessThan": {"aws:EpochTime": until_s.to_string()}});
+        let deny = json!({"Effect": "Deny", "Principal": "*", "Action": "*", "Resource": "*", "Condition": until});
+        let document = Some(json!({"Statement": deny}).to_string().into());
+        let policy = ResourcePolicyChange { table: Stage::TABLE.to_owned(), stream: None, expected: None, document };
+        node.change(Change::ResourcePolicy(Box::new(policy)), node.deadline(AMPLE)).await.expect("the policy is set");
+        make_streamed(stage, TABLE, "KEYS_ONLY").await;
+        map(stage, 1, TrimHorizon, hasty(BROKEN, Destination::Table(Stage::TABLE.to_owned()))).await;
+        write(stage, 0..1).await;
+        sleep(10 * SECOND).await;
+        played.note(unequal("items while the policy denies", count(stage, Stage::TABLE, None).await, 0));
+        sleep(60 * SECOND).await;
+        played.note(unequal("items after the denial has ended", count(stage, Stage::TABLE, None).await, 1));
         played
     })
 }
