@@ -10,7 +10,7 @@ const SCALE_IN_MINUTES: usize = 15;
 const LOW_POINTS: f64 = 20.0;
 /// Covers rounding errors of binary fractions.
 const ROUNDING: f64 = 1e-6;
-/// Pause after a failed attempt.
+/// Pause after a failed attempt, for further attempts in the same direction.
 const RETRY_AFTER_MS: u64 = 600_000;
 
 /// A new number of units for a capacity.
@@ -24,10 +24,9 @@ pub struct ScalingDecision {
 /// minute, the latest last.
 pub fn decide(target: &ScalableTarget, provisioned: u64, consumed: &[f64], now_ms: u64) -> Option<ScalingDecision> {
     let is_over = |since_ms: Option<u64>, pause_ms: u64| since_ms.is_none_or(|since_ms| now_ms >= since_ms + pause_ms);
-    if target.policies.is_empty() || !is_over(target.last_failed_ms, RETRY_AFTER_MS) {
-        return None;
-    }
-    let (may_out, may_in) = (!target.suspended.scaling_out, !target.suspended.scaling_in);
+    let may_out = !target.suspended.scaling_out && is_over(last_failure_ms(target, true), RETRY_AFTER_MS);
+    let may_in = !target.suspended.scaling_in && is_over(last_failure_ms(target, false), RETRY_AFTER_MS);
+    // The bounds apply without a policy, too (Application Auto Scaling API Reference, "RegisterScalableTarget").
     if provisioned < target.min {
         return may_out.then_some(ScalingDecision { to: target.min, cause: ScalingCause::Minimum });
     }
@@ -57,6 +56,13 @@ pub fn decide(target: &ScalableTarget, provisioned: u64, consumed: &[f64], now_m
     }
     let (to, policy) = largest.filter(|(to, _)| *to < provisioned)?;
     may_in.then(|| ScalingDecision { to, cause: ScalingCause::Low { policy: policy.clone() } })
+}
+
+/// When an increase (`is_out`) or a decrease last failed. `None` if nothing failed since the target was last
+/// registered.
+fn last_failure_ms(target: &ScalableTarget, is_out: bool) -> Option<u64> {
+    let mut failed = target.activities.iter().filter(|one| one.failure.is_some() && one.cause.is_out() == is_out);
+    target.last_failed_ms.and(failed.next_back()).map(|activity| activity.at_ms)
 }
 
 /// Units with which `consumed` is exactly the target.

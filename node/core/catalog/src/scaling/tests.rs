@@ -102,8 +102,6 @@ fn the_bounds_hold_and_pauses_are_kept() {
         assert_eq!(decided(&paused, 10, &high), expected_out);
         assert_eq!(decided(&paused, 10, &low), expected_in);
     }
-    let failed = ScalableTarget { last_failed_ms: ago(599), ..plain.clone() };
-    assert_eq!((decided(&failed, 10, &high), decided(&failed, 4, &[])), (None, None));
     let suspended = |scaling_in, scaling_out| SuspendedState { scaling_in, scaling_out, scheduled: false };
     let no_out = ScalableTarget { suspended: suspended(false, true), ..plain.clone() };
     assert_eq!((decided(&no_out, 10, &high), decided(&no_out, 10, &low)), (None, Some(5)));
@@ -118,15 +116,33 @@ fn what_is_at_its_bound_is_left_alone() {
 }
 
 #[test]
-fn a_bound_is_not_restored_in_a_suspended_direction_or_without_a_policy() {
+fn a_bound_is_restored_without_a_policy_but_not_in_a_suspended_direction() {
     let both = |target: &ScalableTarget| [4, 101].map(|provisioned| decided(target, provisioned, &[]));
     for (scaling_in, scaling_out, expected) in [(true, false, [Some(5), None]), (false, true, [None, Some(100)])] {
         let suspended = SuspendedState { scaling_in, scaling_out, scheduled: true };
         assert_eq!(both(&ScalableTarget { suspended, ..with_policy(tracking(70.0)) }), expected);
     }
-    assert_eq!(both(&target_of_none()), [None, None]);
-    let failed = ScalableTarget { last_failed_ms: Some(NOW_MS - 600_000), ..with_policy(tracking(70.0)) };
-    assert_eq!(both(&failed), [Some(5), Some(100)], "ten minutes after a failure");
+    assert_eq!(both(&target_of_none()), [Some(5), Some(100)]);
+}
+
+#[test]
+fn a_failure_delays_only_its_own_direction_for_ten_minutes() {
+    let increases = |target: &ScalableTarget| [decided(target, 4, &[]), decided(target, 10, &[9.0; 2])];
+    let decreases = |target: &ScalableTarget| [decided(target, 101, &[]), decided(target, 10, &[0.0; 15])];
+    let (up, down) = ([Some(5), Some(13)], [Some(100), Some(5)]);
+    for (cause, seconds_ago, expected) in [
+        (ScalingCause::Maximum, 599, (up, [None; 2])),
+        (ScalingCause::Minimum, 599, ([None; 2], down)),
+        (ScalingCause::Maximum, 600, (up, down)),
+        (ScalingCause::Minimum, 600, (up, down)),
+    ] {
+        let mut target = with_policy(tracking(70.0));
+        let (at_ms, failure) = (NOW_MS - seconds_ago * 1_000, Some("refused".to_owned()));
+        target.record(ScalingActivity { number: 3, cause, from: 1, to: 2, at_ms, failure });
+        assert_eq!((increases(&target), decreases(&target)), expected);
+        target.last_failed_ms = None;
+        assert_eq!((increases(&target), decreases(&target)), (up, down), "after it was registered again");
+    }
 }
 
 #[test]
