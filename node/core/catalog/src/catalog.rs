@@ -6,7 +6,7 @@ use crate::{
     change::{ChangeId, Outcome},
     cluster::{AccessKeys, ClusterIdentity, JoinToken, JoinTokenHash, NodeDescription, NodeState},
     function::Functions,
-    global_table::settings::SettingVersions,
+    global_table::settings::{ReplicaSettings, SettingVersions},
     mapping::Mappings,
     partition::{Member, MembershipPlan, PartitionDescription},
     region::{GlobalTable, LinkedRegion, RegionToken, RegionTokenHash, Regions, TableReplica, UnlinkedRegion},
@@ -85,6 +85,8 @@ pub struct Catalog {
     pub(crate) global_tables: BTreeMap<TableId, Arc<GlobalTable>>,
     /// Settings of other regions that global tables have taken over, in which version.
     pub(crate) settings_taken: BTreeMap<TableId, SettingVersions>,
+    /// This region's overrides, as its global tables last applied them. Written from format 6 on.
+    pub(crate) applied_overrides: BTreeMap<TableId, ReplicaSettings>,
     /// Global tables whose replica here may be taken out of its group.
     pub(crate) disassociable: BTreeSet<TableId>,
     /// Global tables whose replica here is being deleted and never was ACTIVE.

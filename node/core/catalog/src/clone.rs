@@ -89,6 +89,7 @@ fn unlink_regions(catalog: &mut Catalog, original: RegionId, own: RegionId) {
     catalog.former_replicas.clear();
     catalog.disassociable.clear();
     catalog.cancelled_replicas.clear();
+    catalog.applied_overrides.clear();
     // The entries stay: their version must keep rising, or partitions would go on keeping changes for other regions.
     for global in catalog.global_tables.values_mut().map(Arc::make_mut) {
         global.group ^= u128::from(own.0);

@@ -126,6 +126,7 @@ sections! {
     25 ArchiveSessions { archive_sessions: BTreeMap<NodeId, u64> },
     26 LatestDescriptions { latest_descriptions: BTreeMap<crate::FunctionId, String> },
     27 CancelledReplicas { cancelled_replicas: BTreeSet<TableId> },
+    28 AppliedOverrides { applied_overrides: BTreeMap<TableId, crate::global_table::settings::ReplicaSettings> },
 }
 
 first_version!(
@@ -156,4 +157,5 @@ first_version!(
     BulkOperations => "catalog's bulk operations",
     LatestDescriptions => "catalog's descriptions of functions",
     CancelledReplicas => "catalog's cancelled replicas",
+    AppliedOverrides => "catalog's applied overrides of replicas",
 );

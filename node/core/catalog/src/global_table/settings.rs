@@ -75,6 +75,27 @@ pub struct ReplicaSettings {
     pub class: Option<TableClass>,
 }
 
+impl ReplicaSettings {
+    /// Whether the two override this setting differently.
+    pub(crate) fn differs(&self, other: &ReplicaSettings, name: &SettingName) -> bool {
+        match name {
+            SettingName::Class => self.class != other.class,
+            _ => self.reads.get(name) != other.reads.get(name),
+        }
+    }
+
+    /// Copies the override of one setting from `other`, or removes it if `other` has none.
+    pub(crate) fn copy_from(&mut self, other: &ReplicaSettings, name: &SettingName) {
+        if *name == SettingName::Class {
+            self.class = other.class;
+        } else if let Some(reads) = other.reads.get(name) {
+            self.reads.insert(name.clone(), *reads);
+        } else {
+            self.reads.remove(name);
+        }
+    }
+}
+
 /// Read capacity in both billing modes. `None` leaves it as it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ReadCapacity {
@@ -257,6 +278,14 @@ impl SettingValue {
             },
             _ => {}
         }
+    }
+
+    /// The table's current value of the setting, with the read capacity of this value. A value without read capacity
+    /// is returned unchanged.
+    pub(crate) fn reads_only(self, name: &SettingName, table: &TableDescription) -> SettingValue {
+        let Some((reads, mut current)) = self.reads().zip(values(table).remove(name)) else { return self };
+        current.set_reads(reads);
+        current
     }
 
     /// The value in a replica with settings of its own.

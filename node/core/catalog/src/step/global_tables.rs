@@ -424,6 +424,7 @@ pub(super) fn leave(catalog: &mut Catalog, table: TableId) -> Result<bool, Catal
 /// The table is gone.
 pub(super) fn left(catalog: &mut Catalog, table: TableId) {
     catalog.settings_taken.remove(&table);
+    catalog.applied_overrides.remove(&table);
     catalog.disassociable.remove(&table);
     catalog.cancelled_replicas.remove(&table);
     let Some(global) = catalog.global_tables.remove(&table) else { return };

@@ -9,7 +9,10 @@ use crate::{
     TimeToLive,
     global_table::{
         is_leaving,
-        settings::{SettingName, SettingValue, SettingVersions, SharedTarget, billing_spec},
+        settings::{
+            ReplicaSettings, SettingName, SettingValue, SettingVersion, SettingVersions, SharedSettings, SharedTarget,
+            billing_spec,
+        },
     },
     placement::ReplicaPlacer,
     step::{
@@ -22,12 +25,16 @@ use stator_item::{NodeId, TableId};
 
 /// From this format on the settings of indexes wait for those of billing. All replicas of the catalog have to take the same steps.
 const INDEXES_WAIT_FORMAT: u32 = 4;
+/// From this format on, a changed override affects only its own setting. Before, it applied all settings again.
+const SEPARATE_OVERRIDES_FORMAT: u32 = 6;
 
 /// A table after its next step.
 pub(crate) struct Step {
     table: TableDescription,
     /// The settings that it has taken, in which version.
     taken: SettingVersions,
+    /// The overrides of this region that it has applied.
+    overrides: ReplicaSettings,
     /// An index whose partitions are still to be made.
     new_index: Option<(TableId, Throughput)>,
     /// Scalable targets that are to be made, changed or removed.
@@ -44,6 +51,11 @@ pub(super) fn follow(
     let Ok(Some(step)) = next(catalog, id, at) else { return Outcome::Unchanged };
     let Some(before) = catalog.tables.get(&id).cloned() else { return Outcome::Unchanged };
     catalog.settings_taken.insert(id, step.taken);
+    if step.overrides == ReplicaSettings::default() {
+        catalog.applied_overrides.remove(&id);
+    } else {
+        catalog.applied_overrides.insert(id, step.overrides);
+    }
     for (dimension, target) in step.targets {
         scaling::take(catalog, dimension, target, at);
     }
@@ -72,28 +84,31 @@ pub(crate) fn next(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<
     if table.status != TableStatus::Active || is_leaving(catalog, id) {
         return Ok(None);
     }
-    let taken = catalog.settings_taken.get(&id);
     let own = catalog.regions().own().and_then(|own| global.settings.replica(own));
-    let settings = global.settings.0.iter().filter(|(name, _)| !matches!(name, SettingName::Replica(_)));
-    let versions = settings.map(|(name, setting)| {
-        let version = own.map_or(setting.version, |(version, _)| version.max(setting.version));
-        (name, version, &setting.value)
-    });
-    let is_new = |name, version| taken.and_then(|taken| taken.get(name)).is_none_or(|taken| *taken < version);
-    let news: Vec<_> = versions.filter(|(name, version, _)| is_new(*name, *version)).collect();
-    if news.is_empty() {
+    let applied = catalog.applied_overrides.get(&id).cloned().unwrap_or_default();
+    let pending = pending_settings(catalog, table, &global.settings, own, &applied);
+    if pending.is_empty() {
         return Ok(None);
     }
-    let before = taken.cloned().unwrap_or_default();
-    let mut step =
-        Step { table: TableDescription::clone(table), taken: before.clone(), new_index: None, targets: Vec::new() };
+    let before = catalog.settings_taken.get(&id).cloned().unwrap_or_default();
+    let mut step = Step {
+        table: TableDescription::clone(table),
+        taken: before.clone(),
+        overrides: applied.clone(),
+        new_index: None,
+        targets: Vec::new(),
+    };
     let (mut refusal, mut billing_waits) = (None, false);
-    for (name, version, value) in news {
-        let value = own.map_or_else(|| value.clone(), |(_, own)| value.clone().with(name, own));
+    for (name, version, value) in pending {
         match step.take(catalog, name, &value, at) {
             // An index is taken again with the billing mode that its capacity is meant for.
             Ok(true) if billing_waits && matches!(value, SettingValue::Index(Some(_))) => {}
-            Ok(true) => drop(step.taken.insert(name.clone(), version)),
+            Ok(true) => {
+                step.taken.insert(name.clone(), version);
+                if let Some((_, overrides)) = own.filter(|_| catalog.format >= SEPARATE_OVERRIDES_FORMAT) {
+                    step.overrides.copy_from(overrides, name);
+                }
+            }
             Ok(false) => {}
             Err(refused) => {
                 billing_waits |= *name == SettingName::Billing && catalog.format >= INDEXES_WAIT_FORMAT;
@@ -101,11 +116,48 @@ pub(crate) fn next(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<
             }
         }
     }
+    let has_changed = step.table != **table || step.taken != before || step.overrides != applied;
     match refusal {
-        _ if step.table != **table || step.taken != before => catalog.check_busy_tables().map(|()| Some(step)),
+        _ if has_changed => catalog.check_busy_tables().map(|()| Some(step)),
         Some(refusal) => Err(refusal),
         None => Ok(None),
     }
+}
+
+/// The settings that the table has yet to take, each with the version to record and its value in this region. `own`
+/// has this region's overrides, and `applied` those that the table has applied.
+fn pending_settings<'s>(
+    catalog: &Catalog,
+    table: &TableDescription,
+    settings: &'s SharedSettings,
+    own: Option<(SettingVersion, &ReplicaSettings)>,
+    applied: &ReplicaSettings,
+) -> Vec<(&'s SettingName, SettingVersion, SettingValue)> {
+    let is_separate = catalog.format >= SEPARATE_OVERRIDES_FORMAT;
+    let mut pending = Vec::new();
+    for (name, setting) in settings.0.iter().filter(|(name, _)| !matches!(name, SettingName::Replica(_))) {
+        let taken = catalog.settings_taken.get(&table.id).and_then(|taken| taken.get(name)).copied();
+        let version = match own {
+            Some((own_version, _)) if !is_separate => own_version.max(setting.version),
+            _ => setting.version,
+        };
+        let value = || match own {
+            Some((_, overrides)) => setting.value.clone().with(name, overrides),
+            None => setting.value.clone(),
+        };
+        let Some(taken) = taken.filter(|taken| *taken >= version) else {
+            pending.push((name, version, value()));
+            continue;
+        };
+        let Some((own_version, overrides)) = own.filter(|_| is_separate) else { continue };
+        // Earlier formats recorded an applied override only by its version.
+        let was_applied_earlier = taken == own_version && own_version != setting.version;
+        if overrides.differs(applied, name) && !was_applied_earlier {
+            // Keep the write capacity, which auto scaling may have changed.
+            pending.push((name, taken, value().reads_only(name, table)));
+        }
+    }
+    pending
 }
 
 impl Step {

@@ -52,6 +52,7 @@ fn nothing_belongs_to_a_table_that_is_gone(catalog: &Catalog) {
     for (dimension, _) in catalog.scalable_targets() {
         assert!(catalog.scaling_resource(&dimension).is_some(), "{dimension:?} is left");
     }
+    assert!(catalog.applied_overrides.keys().all(|id| catalog.global_tables.contains_key(id)), "overrides are left");
     for (id, taken) in &catalog.settings_taken {
         let shared = &catalog.global_tables.get(id).expect("only a global table takes settings").settings;
         assert!(taken.keys().all(|name| shared.0.contains_key(name)), "{taken:?}");

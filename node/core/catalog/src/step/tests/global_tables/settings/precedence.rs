@@ -97,6 +97,40 @@ fn own_read_units_of_an_index_stay_until_those_of_all_are_changed_or_it_is_dropp
     check_steps(table, steps);
 }
 
+/// Has auto scaling change a capacity of the table in this region alone.
+fn auto_scale(catalog: &mut Catalog, capacity_kind: CapacityKind, to: u64) {
+    let resource = ScalingResource { table: "t".into(), index: None, capacity_kind };
+    let dimension = catalog.dimension(&resource).expect("the table is there");
+    let (min, max, role_arn, suspended, tags) = (Some(1), Some(to), None, None, BTreeMap::new());
+    done(catalog, Change::Scaling(ScalingChange::Register { resource, min, max, role_arn, suspended, tags }));
+    let from = catalog.provisioned(&dimension).expect("it is provisioned");
+    done(catalog, Change::Scaling(ScalingChange::Scale { dimension, from, to, cause: ScalingCause::Minimum }));
+    finish(catalog);
+}
+
+#[test]
+fn a_changed_override_keeps_the_other_capacities_that_auto_scaling_has_set() {
+    let (mut home, mut away) = two_regions_with(provisioned_with_indexes());
+    away.format = 6;
+    converge(&mut home, &mut away);
+    auto_scale(&mut away, CapacityKind::Write, 500);
+    let class = |class| ReplicaSettings { reads: BTreeMap::new(), class: Some(class) };
+    for (scaled_reads, settings, expected) in [
+        (21_000, class(TableClass::StandardInfrequentAccess), "21000/500 5/6"),
+        (22_000, reads(None, Some(50), None), "50/500 5/6"),
+        (600, class(TableClass::Standard), "600/500 5/6"),
+        (700, reads(Some("a"), Some(9), None), "700/500 9/6"),
+    ] {
+        auto_scale(&mut away, CapacityKind::Read, scaled_reads);
+        converge(&mut home, &mut away);
+        let wanted_class = settings.class;
+        done(&mut home, except(settings));
+        converge(&mut home, &mut away);
+        assert_eq!(capacities(&away), expected);
+        assert!(wanted_class.is_none_or(|class| class == described(&away).class));
+    }
+}
+
 #[test]
 fn own_settings_add_up_and_a_new_replica_begins_with_those_of_its_request() {
     let (mut home, away) = two_regions();
