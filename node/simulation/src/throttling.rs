@@ -71,6 +71,7 @@ async fn live(cluster: &Arc<Cluster>) -> Result<Vec<String>, String> {
     for _ in 0..3 {
         cluster.add(1.0).await?;
     }
+    let created = cluster.world.now();
     let table = create(cluster, NodeId(1), spec(), PARTITIONS).await?;
     let node = cluster.node(NodeId(1)).ok_or("the node is down")?;
     let is_replicated = |catalog: &stator_catalog::Catalog| {
@@ -97,7 +98,7 @@ async fn live(cluster: &Arc<Cluster>) -> Result<Vec<String>, String> {
     }
     heal(cluster);
     let outcomes = outcomes.lock().clone();
-    let mut violations = rates(&outcomes);
+    let mut violations = rates(&outcomes, began - created);
     violations.extend(effects(cluster, &outcomes).await);
     Ok(violations)
 }
@@ -154,14 +155,14 @@ fn is_throttled(error: &Json) -> bool {
     error["__type"].as_str().is_some_and(|name| name.ends_with("#ProvisionedThroughputExceededException"))
 }
 
-/// No more than was earned, and in quiet times nearly as much.
-fn rates(outcomes: &BTreeMap<String, Outcome>) -> Vec<String> {
+/// No more than was earned, and in quiet times nearly as much. The table saved its units for the time `idle` first.
+fn rates(outcomes: &BTreeMap<String, Outcome>, idle: Duration) -> Vec<String> {
     let passed = |during: std::ops::Range<u64>| {
         let came = outcomes.values();
         came.filter(|came| matches!(came, Outcome::Through(second) if during.contains(second))).count() as u64
     };
     let mut violations = Vec::new();
-    let (all, earned) = (passed(0..u64::MAX), WRITE_UNITS * (END.as_secs() + 1));
+    let (all, earned) = (passed(0..u64::MAX), WRITE_UNITS * ((idle + END).as_secs() + 1));
     if all > earned + WRITE_UNITS * BEGINNINGS {
         violations.push(format!("{all} units passed where {earned} were earned"));
     }

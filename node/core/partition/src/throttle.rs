@@ -188,6 +188,21 @@ impl Throttle {
         self.share_anew(before, now);
     }
 
+    /// Sets the rates of all pools from the table's description. Call it when a partition begins to lead and when its
+    /// description changes, so that the pools save unused capacity even if no request arrives.
+    pub fn set_rates(&mut self, table: &TableDescription, now: Duration) {
+        let mut pools = vec![Pool::Read];
+        if self.rows == table.id {
+            pools.push(Pool::Write);
+            pools.extend(table.global_indexes.iter().map(|index| Pool::IndexWrite(index.id)));
+        }
+        for pool in pools {
+            if let Some((units, _)) = limit_of(table, self.rows, pool) {
+                self.pool_bucket(units, pool, now);
+            }
+        }
+    }
+
     /// What other tokens earn from now on belongs to another node, or to this one.
     fn share_anew(&mut self, before: u128, now: Duration) {
         let after = self.tokens_count();

@@ -179,6 +179,11 @@ impl Leader {
             self.shared.metering.lead(state.tokens(), now);
             self.shared.metrics.leaders.inc();
         }
+        if self.evaluation.is_some()
+            && let Some(table) = self.shared.limiting_table()
+        {
+            self.shared.metering.set_rates(&table, now);
+        }
         if self.batch.is_empty() {
             return;
         }

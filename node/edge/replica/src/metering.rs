@@ -162,12 +162,14 @@ pub(crate) struct Metering {
     partition: PartitionId,
     meters: Arc<Meters>,
     meter: Arc<Meter>,
+    /// The version of the table's description from which this leader last set the pools' rates.
+    rates_version: Mutex<Option<u64>>,
 }
 
 impl Metering {
     pub fn new(meters: Arc<Meters>, partition: PartitionId, rows: TableId) -> Metering {
         let meter = meters.meter(rows);
-        Metering { partition, meters, meter }
+        Metering { partition, meters, meter, rates_version: Mutex::default() }
     }
 
     pub fn enforces(&self) -> bool {
@@ -181,7 +183,16 @@ impl Metering {
         }
     }
 
+    /// Sets the pools' rates, unless this leader has already done so for this version of the description.
+    pub fn set_rates(&self, table: &TableDescription, now: Duration) {
+        let previous = self.rates_version.lock().replace(table.version);
+        if previous != Some(table.version) {
+            self.meter.throttle.lock().set_rates(table, now);
+        }
+    }
+
     pub fn leave(&self, now: Duration) {
+        *self.rates_version.lock() = None;
         self.meter.throttle.lock().leave(self.partition, now);
     }
 

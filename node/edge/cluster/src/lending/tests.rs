@@ -21,6 +21,11 @@ fn a_hot_partition_gets_what_all_others_leave_and_no_more() {
         for (partition, id) in bench.partitions(table).into_iter().zip(1..) {
             bench.lead_on(partition, id).await;
         }
+        // Use up the units that the nodes have saved so far.
+        for _ in 0..50 {
+            while submit(&bench.node(1), table, write("a")).await.is_ok() {}
+            sleep(ms(100)).await;
+        }
         let mut written = 0;
         bench.wires.take(Some);
         for _ in 0..100 {

@@ -81,7 +81,7 @@ async fn beyond_its_capacity_a_table_takes_only_repeats_and_commands_of_the_clus
     }
     host.send(TableDescription { version: 2, ..poor() }).await.unwrap();
     host.send(Count).await.unwrap();
-    sleep(9 * SECOND + 500 * MS).await;
+    sleep(9 * SECOND).await;
     assert!(throttled(host.send(put("c", 1)).await).is_some(), "the repeat was paid for, too");
     sleep(SECOND).await;
     host.send(put("c", 1)).await.unwrap();
@@ -184,4 +184,25 @@ async fn half_of_the_tokens_earn_half_of_the_capacity() {
         sleep(seconds * SECOND).await;
         assert_eq!(throttled(host.send(put("a", 2)).await).is_some(), is_throttled);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_table_and_a_raised_capacity_save_units_without_any_request() {
+    let host = throttling(Throttling::Enforce, poor()).sole().await;
+    let passing_puts = async || {
+        let mut count = 0;
+        while throttled(host.send(large("a", 1, TEN_UNITS)).await).is_none() {
+            count += 1;
+        }
+        count
+    };
+    sleep(30 * SECOND).await;
+    assert_eq!(passing_puts().await, 4, "31 units were saved");
+    let mut raised = TableDescription { version: 2, ..poor() };
+    if let Billing::Provisioned { throughput, .. } = &mut raised.billing {
+        throughput.write_units = 2;
+    }
+    host.send(raised).await.unwrap();
+    sleep(30 * SECOND).await;
+    assert_eq!(passing_puts().await, 6, "60 units were saved, less a debt of 9");
 }
