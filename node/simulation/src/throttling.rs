@@ -3,6 +3,8 @@
 //!
 //! The swarm meets limits, too (`limits.rs`), but cannot tell what should have passed.
 
+pub mod multi_partition;
+
 use crate::{
     client::{ask_node, create},
     cluster::Cluster,

@@ -4,6 +4,7 @@
 //! secondary indexes", "Amazon DynamoDB Transactions: How it works".
 
 use crate::{
+    admission::AdmittedRead,
     command::Command,
     items::{PageReply, Written},
     reply::{Refusal, Reply},
@@ -111,7 +112,7 @@ impl Cost {
             Ok(Reply::Prepared(prepared)) => Cost::of_writes(&prepared.written),
             Ok(Reply::Got(got)) => Cost::of_own(read(got.read_bytes)),
             Ok(Reply::Intended(met)) => Cost::of_own(read(met.old.read_bytes.max(met.new.read_bytes))),
-            Ok(Reply::Page(page)) => Cost::of_own(of_page(page, read)),
+            Ok(Reply::Page(page)) => Cost::of_own(of_page(command, page, read)),
             Ok(Reply::TransactGot(got)) => {
                 let of_item = |got: &Option<TransactGot>| {
                     Units::of_transaction_read(got.as_ref().map_or(0, |got| got.got.read_bytes))
@@ -152,8 +153,14 @@ impl Cost {
     }
 }
 
-fn of_page(page: &PageReply, read: impl Fn(u64) -> Units) -> Units {
+fn of_page(command: &Command, page: &PageReply, read: impl Fn(u64) -> Units) -> Units {
     let mut units = read(page.read_bytes);
+    if let Command::AdmittedRead(admitted) = command
+        && let AdmittedRead::Page { paid_bytes, .. } = **admitted
+    {
+        let whole_request = read(paid_bytes.saturating_add(page.read_bytes));
+        units = Units::of_halves(whole_request.halves() - read(paid_bytes).halves());
+    }
     units += page.fetched_bytes.iter().map(|bytes| read(*bytes)).sum();
     units
 }
@@ -164,8 +171,8 @@ mod tests {
     use crate::{
         EntryNumber,
         caches::Loaded,
-        items::{Delete, GlobalWrite, Got, WriteOptions},
-        testing::item,
+        items::{Delete, GlobalWrite, Got, PageRange, WriteOptions},
+        testing::{self, item},
         transactions::{Intended, ItemVersion, Place, Prepare, Prepared, TransactOne, TransactedOne, TransactionId},
     };
     use stator_item::{IndexNumber, Key, KeyPart, Timestamp, Token, row};
@@ -240,6 +247,16 @@ mod tests {
         let entries = vec![EntryCost { index, row_key, units: Units::whole(4) }; 2];
         assert_eq!(Cost::of(&prepare, &prepared, true), Cost { own: Units::whole(20), entries });
         assert_eq!(Cost::of(&prepare, &Err(Refusal::Cancelled(vec![None; 3])), true).own, Units::whole(6));
+    }
+
+    #[test]
+    fn a_continued_page_costs_only_the_units_that_it_adds_to_its_request() {
+        let page = Command::from(testing::page(0, PageRange::Tokens(stator_catalog::TokenRange::ALL)));
+        for (paid_bytes, read_bytes, units) in [(0, 0, 0), (0, 4_096, 0), (4_000, 97, 1), (4_097, 8_192, 2)] {
+            let reply = Ok(Reply::Page(PageReply { read_bytes, ..PageReply::default() }));
+            let cost = Cost::of(&page.clone().into_admitted_page(paid_bytes), &reply, true);
+            assert_eq!(cost.own, Units::whole(units), "{paid_bytes} {read_bytes}");
+        }
     }
 
     #[test]

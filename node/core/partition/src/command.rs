@@ -2,6 +2,7 @@
 //! its feature.
 
 use crate::{
+    admission::{AdmittedRead, CheckCapacity},
     archive::{Cut, Fill, KeepChains, MoveChain, ReadChanges, ReadCopy, Seal, ShowArchive},
     caches::Load,
     change_log::TrimGaps,
@@ -293,6 +294,8 @@ commands! {
     write DropVerifiedTombstones(DropVerifiedTombstones as DropVerifiedTombstones),
     write FenceWrites(FenceWrites as FenceWrites),
     write TrimGaps(TrimGaps as TrimGaps),
+    read CheckCapacity(CheckCapacity as CheckCapacity),
+    read AdmittedRead(AdmittedRead as Box<AdmittedRead>),
 }
 
 impl Command {

@@ -44,6 +44,7 @@ pub mod triggers;
 pub mod vectors;
 
 // What commands consume, and whether that is there.
+pub mod admission;
 pub mod capacity;
 pub mod insights;
 pub mod throttle;

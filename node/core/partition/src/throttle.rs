@@ -223,10 +223,22 @@ impl Throttle {
             // It is about to lead, or has just ceased to: somebody else decides.
             return Ok(());
         }
+        self.admit_to_partition(partition, table, kind, now)?;
+        self.admit_pool(table, Pool::from(kind), now)
+    }
+
+    /// Checks only the partition's hard limit, for a command of a request that the pool has already admitted.
+    pub fn admit_to_partition(
+        &mut self,
+        partition: PartitionId,
+        table: &TableDescription,
+        kind: CapacityKind,
+        now: Duration,
+    ) -> Result<(), Throttled> {
         if self.partition_bucket(partition, table, kind, now).is_some_and(|bucket| !bucket.is_open()) {
             return Err(self.throttled(table, Pool::from(kind), Limit::Partition));
         }
-        self.admit_pool(table, Pool::from(kind), now)
+        Ok(())
     }
 
     /// Whether a global index has room for an entry that a write would come to.

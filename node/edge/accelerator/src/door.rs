@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use stator_catalog::{Accelerated, PartitionDescription, Promise, TableDescription, TokenRange};
 use stator_cluster::{Consistency, Deadline, Door, Node};
 use stator_environment::{BoxFuture, Network, Service};
-use stator_item::{IndexNumber, Key, TableId, Timestamp, Token, key};
+use stator_item::{IndexNumber, Key, NodeId, TableId, Timestamp, Token, key};
 use stator_mutants::Mutant;
 use stator_partition::{
     Command, EntryNumber, Refusal, Reply, codec,
@@ -401,6 +401,15 @@ impl Door for AcceleratedDoor {
 
     fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {
         self.accelerator.door.partition_tokens(table, token)
+    }
+
+    fn admitting_node(&self, table: TableId, token: Token) -> Option<NodeId> {
+        self.accelerator.door.admitting_node(table, token)
+    }
+
+    fn caches_pages(&self, table: TableId, consistency: Consistency) -> bool {
+        let (promise, is_answered_here) = self.promise(table);
+        is_answered_here && (consistency == Consistency::Eventual || promise == Promise::Strong)
     }
 }
 

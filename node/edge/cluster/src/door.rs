@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use stator_catalog::{Catalog, TableDescription, TokenRange};
 use stator_environment::BoxFuture;
-use stator_item::{TableId, Timestamp, Token};
+use stator_item::{NodeId, TableId, Timestamp, Token};
 use stator_partition::{Ask, Command, Refusal, Reply};
 use std::{sync::Arc, time::Duration};
 
@@ -54,6 +54,17 @@ pub trait Door: Send + Sync + 'static {
 
     /// The tokens of the partition that holds `token`. A page that continues after them needs another command.
     fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange>;
+
+    /// The node that probably admits the reads of the partition that holds `token`. `None` if capacity is not enforced,
+    /// or if some nodes do not know the commands of [`stator_partition::admission`] yet.
+    fn admitting_node(&self, _table: TableId, _token: Token) -> Option<NodeId> {
+        None
+    }
+
+    /// Whether a cache may answer the table's pages of this consistency. A cache hit needs no capacity.
+    fn caches_pages(&self, _table: TableId, _consistency: Consistency) -> bool {
+        false
+    }
 }
 
 impl dyn Door + '_ {

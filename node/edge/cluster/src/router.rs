@@ -20,13 +20,16 @@ use stator_environment::BoxFuture;
 use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
 use stator_mutants::Mutant;
 use stator_partition::{
-    Ask, Attempt, Command, CommandId, Refusal, RefusalKind, Reply, ShowLatestBirth, transactions::Verdict,
+    Ask, Attempt, Command, CommandId, Refusal, RefusalKind, Reply, ShowLatestBirth, admission::ADMISSION_FORMAT,
+    transactions::Verdict,
 };
 use stator_replica::Request;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How long to wait for the catalog's leader where an older catalog is good enough.
 const REFRESH_MAX: Duration = Duration::from_secs(1);
+/// Timeout of a `CheckCapacity`. Short, because the request may not need that partition at all.
+const CHECK_CAPACITY_MAX: Duration = Duration::from_millis(250);
 
 pub(crate) struct Router {
     pub host: Arc<Host>,
@@ -100,6 +103,10 @@ impl Router {
         deadline: Deadline,
     ) -> Attempts {
         let environment = &self.client.environment;
+        let deadline = match command {
+            Command::CheckCapacity(_) => deadline.min(Deadline(self.elapsed() + CHECK_CAPACITY_MAX)),
+            _ => deadline,
+        };
         Attempts {
             // Reads need no id, as partitions remember only writes.
             id: if command.is_write() { CommandId(environment.random.next_u128()) } else { CommandId::default() },
@@ -383,6 +390,15 @@ impl Door for Router {
 
     fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {
         self.client.copy.catalog().routing().partition(table, token).map(|partition| partition.tokens)
+    }
+
+    fn admitting_node(&self, table: TableId, token: Token) -> Option<NodeId> {
+        if !self.host.parts.meters.enforces() {
+            return None;
+        }
+        let catalog = self.client.copy.catalog();
+        let partition = catalog.routing().partition(table, token)?;
+        (catalog.format() >= ADMISSION_FORMAT).then(|| self.probable_leader(partition))
     }
 }
 

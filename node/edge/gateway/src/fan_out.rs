@@ -4,6 +4,7 @@ use crate::reply_memory::{PAGE_BYTES_MAX, ReplyMemory};
 use bytes::Bytes;
 use futures::{
     FutureExt, StreamExt,
+    future::join_all,
     stream::{self, FuturesUnordered},
 };
 use stator_api::{
@@ -12,12 +13,13 @@ use stator_api::{
 };
 use stator_catalog::{TableDescription, TokenRange};
 use stator_cluster::{Consistency, Deadline, Door};
-use stator_item::{TableId, Token, size::ITEM_BYTES_MAX};
+use stator_item::{NodeId, TableId, Token, size::ITEM_BYTES_MAX};
 use stator_partition::{
     Ask, Refusal, Reply,
+    admission::CheckCapacity,
     items::{Count, IndexCount, Page},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Commands of one batch that are under way at once.
 const BATCH_CONCURRENT_MAX: usize = 25;
@@ -27,6 +29,8 @@ const BATCH_BYTES_MAX: u64 = 16 << 20;
 const COUNT_CONCURRENT_MAX: usize = 16;
 /// Partitions that one search looks into at once.
 const SEARCH_CONCURRENT_MAX: usize = 16;
+/// How many partitions a Query or Scan looks ahead to find the nodes that must admit it.
+const ADMISSION_PARTITIONS_MAX: usize = 128;
 
 pub(crate) fn consistency(read: ReadConsistency) -> Consistency {
     match read {
@@ -85,14 +89,61 @@ pub(crate) async fn pages(
     memory: &ReplyMemory<'_>,
     deadline: Deadline,
 ) -> Result<(), ApiError> {
+    let table_id = paging.table_id(table);
+    let mut admitted_by = admit_pages(door, table_id, paging, consistency(read), deadline).await?;
     while let Some(token) = paging.next_token() {
         // Unknown while a table is new to this node, and once it is deleted.
-        let table_id = paging.table_id(table);
         let tokens = door.partition_tokens(table_id, token).ok_or_else(ApiError::unavailable)?;
-        let outcome = door.submit(table_id, token, paging.page(tokens), consistency(read), deadline).await;
+        let mut page = paging.page(tokens);
+        // A node that has not admitted the request yet does so with this command.
+        if let Some(nodes) = &mut admitted_by
+            && let Some(node) = door.admitting_node(table_id, token)
+            && !nodes.insert(node)
+        {
+            page = page.into_admitted_page(paging.read_bytes());
+        }
+        let outcome = door.submit(table_id, token, page, consistency(read), deadline).await;
         paging.absorb(tokens, Page::answered(memory.admit(outcome, PAGE_BYTES_MAX))?);
     }
     Ok(())
+}
+
+/// Checks the capacity on each node that a Query or Scan may reach, except the first, which checks it with the first
+/// command. Returns the checked nodes, or `None` if each command has to be admitted separately.
+///
+/// Fails only if a node throttles the request. Other errors are ignored, because the page may end before that node.
+async fn admit_pages(
+    door: &dyn Door,
+    table_id: TableId,
+    paging: &Paging,
+    read: Consistency,
+    deadline: Deadline,
+) -> Result<Option<BTreeSet<NodeId>>, Refusal> {
+    let first = paging.next_token().and_then(|token| door.admitting_node(table_id, token));
+    let Some(first) = first.filter(|_| !door.caches_pages(table_id, read)) else { return Ok(None) };
+    let (mut nodes, mut checks) = (BTreeSet::new(), Vec::new());
+    for token in partition_starts(door, table_id, paging.remaining_tokens()) {
+        if door.admitting_node(table_id, token).is_some_and(|node| node != first && nodes.insert(node)) {
+            checks.push(door.submit(table_id, token, CheckCapacity.into(), Consistency::Eventual, deadline));
+        }
+    }
+    for outcome in join_all(checks).await {
+        if let Err(throttled @ Refusal::Throttled(_)) = outcome {
+            return Err(throttled);
+        }
+    }
+    Ok(Some(nodes))
+}
+
+/// For each range, its first token in each partition that it overlaps. At most [`ADMISSION_PARTITIONS_MAX`].
+fn partition_starts(door: &dyn Door, table_id: TableId, ranges: Vec<TokenRange>) -> Vec<Token> {
+    let of_range = |range: TokenRange| {
+        std::iter::successors(Some(range.first), move |token| {
+            let last = door.partition_tokens(table_id, *token)?.last;
+            (last < range.last).then(|| Token(last.0 + 1))
+        })
+    };
+    ranges.into_iter().flat_map(of_range).take(ADMISSION_PARTITIONS_MAX).collect()
 }
 
 /// Searches all partitions of an index that may have results, several at once.

@@ -4,6 +4,10 @@
 //! charged after its evaluation and before its effects are packed. So a throttled write has no effect, and at most one command exceeds the
 //! capacity. Reads are charged when they were answered.
 //!
+//! A request over several partitions pays nothing until it can no longer be throttled. Otherwise its first commands
+//! would use up the capacity that its last ones need, at every retry. So a `Prepare` is charged at the commit, and
+//! reads are admitted once (see `stator_partition::admission`).
+//!
 //! A repeated attempt is always admitted: the first one may have had its effect, and "throttled" means that nothing was done.
 
 use crate::{
@@ -15,10 +19,11 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{TableDescription, TokenRange};
 use stator_item::{PartitionId, TableId};
 use stator_partition::{
-    Refusal, Reply, Throttle, Throttled,
+    Command, Refusal, Reply, Throttle, Throttled,
     capacity::{CapacityKind, Cost, Units},
     evaluate::Attempt,
     throttle::{Loan, Pool},
+    transactions::TransactionId,
 };
 use std::{
     collections::BTreeMap,
@@ -164,12 +169,14 @@ pub(crate) struct Metering {
     meter: Arc<Meter>,
     /// The version of the table's description from which this leader last set the pools' rates.
     rates_version: Mutex<Option<u64>>,
+    /// The cost of each transaction that this leader has prepared, until its `Finish`. Bounded, as each has intents.
+    prepared: Mutex<BTreeMap<TransactionId, Cost>>,
 }
 
 impl Metering {
     pub fn new(meters: Arc<Meters>, partition: PartitionId, rows: TableId) -> Metering {
         let meter = meters.meter(rows);
-        Metering { partition, meters, meter, rates_version: Mutex::default() }
+        Metering { partition, meters, meter, rates_version: Mutex::default(), prepared: Mutex::default() }
     }
 
     pub fn enforces(&self) -> bool {
@@ -193,6 +200,7 @@ impl Metering {
 
     pub fn leave(&self, now: Duration) {
         *self.rates_version.lock() = None;
+        self.prepared.lock().clear();
         self.meter.throttle.lock().leave(self.partition, now);
     }
 
@@ -207,7 +215,10 @@ impl Metering {
         if request.attempt == Attempt::Repeated {
             return Ok(());
         }
-        let admitted = self.meter.throttle.lock().admit(self.partition, table, way, now);
+        let admitted = match &*request.command {
+            Command::AdmittedRead(_) => self.meter.throttle.lock().admit_to_partition(self.partition, table, way, now),
+            _ => self.meter.throttle.lock().admit(self.partition, table, way, now),
+        };
         admitted.map_err(|throttled| self.refuse(throttled))
     }
 
@@ -220,22 +231,45 @@ impl Metering {
         table: Option<&TableDescription>,
         now: Duration,
     ) -> Result<(), Box<Throttled>> {
+        if let Command::Finish(finish) = &*request.command
+            && table.is_some()
+            && outcome.is_ok()
+        {
+            let prepared = self.prepared.lock().remove(&finish.transaction);
+            if let Some(cost) = prepared.filter(|_| finish.committed.is_some()) {
+                self.consume(CapacityKind::Write, &cost, table, now);
+            }
+        }
         let Some(way) = request.command.capacity_kind() else { return Ok(()) };
         let cost = Cost::of(&request.command, outcome, request.consistency == Consistency::Strong);
         if let Some(table) = table {
-            let mut throttle = self.meter.throttle.lock();
             if request.attempt == Attempt::First {
                 for entry in &cost.entries {
-                    throttle.admit_entry(table, entry, now).map_err(|throttled| self.refuse(throttled))?;
+                    let admitted = self.meter.throttle.lock().admit_entry(table, entry, now);
+                    admitted.map_err(|throttled| self.refuse(throttled))?;
                 }
             }
-            throttle.charge(self.partition, table, (way, &cost), now);
+            if let (Command::Prepare(prepare), Ok(Reply::Prepared(_))) = (&*request.command, outcome) {
+                let mut prepared = self.prepared.lock();
+                let sum = prepared.entry(prepare.transaction).or_default();
+                sum.own += cost.own;
+                sum.entries.extend(cost.entries);
+                return Ok(());
+            }
+        }
+        self.consume(way, &cost, table, now);
+        Ok(())
+    }
+
+    /// Counts the cost and, if the table's capacity is enforced, takes it from the buckets.
+    fn consume(&self, way: CapacityKind, cost: &Cost, table: Option<&TableDescription>, now: Duration) {
+        if let Some(table) = table {
+            self.meter.throttle.lock().charge(self.partition, table, (way, cost), now);
         }
         self.meter.count(way, cost.own);
         for entry in &cost.entries {
             self.meters.meter(entry.index).count(CapacityKind::Write, entry.units);
         }
-        Ok(())
     }
 
     /// Takes the capacity that a delivery consumed in a partition of a global index. The answer says for how long the partition is full.

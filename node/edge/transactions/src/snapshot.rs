@@ -8,7 +8,8 @@ use futures::future::join_all;
 use stator_cluster::{Consistency, Deadline};
 use stator_mutants::Mutant;
 use stator_partition::{
-    Refusal,
+    Ask, Command, Refusal,
+    admission::{AdmittedRead, CheckCapacity},
     items::{Get, Got},
     transactions::{CancellationReason, PlacedGet, TRANSACTION_BYTES_MAX, TransactGet, TransactGot},
 };
@@ -17,6 +18,15 @@ use stator_partition::{
 const TRIES_MAX: usize = 4;
 
 type Reserve<'a> = &'a (dyn Fn(usize) -> Result<(), Refusal> + Sync);
+
+/// What one round of commands reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    Items,
+    /// The items, after all partitions have admitted the transaction.
+    AdmittedItems,
+    Versions,
+}
 
 impl Coordinator {
     /// Reads items as of one moment. Cancelled if a write on one of them is in progress.
@@ -33,15 +43,16 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<Vec<Got>, Refusal> {
         let parts = parts(&*self.door, gets.into_iter().map(|get| (get.place, get.get)))?;
+        let round = self.admit_reads(&parts, deadline).await?;
         let mut changed = Vec::new();
         for _ in 0..TRIES_MAX {
-            let first = self.read(&parts, false, reserve, deadline).await?;
+            let first = self.read(&parts, round, reserve, deadline).await?;
             // At the moment between the two rounds each item was as both rounds read it. Items of a single partition were read at one
             // moment already.
             let second = match parts.len() {
                 0 | 1 => None,
                 _ if stator_mutants::is(Mutant::ReadOnce) => None,
-                _ => Some(self.read(&parts, true, reserve, deadline).await?),
+                _ => Some(self.read(&parts, Round::Versions, reserve, deadline).await?),
             };
             changed = match second {
                 Some(second) => first.iter().zip(&second).map(|(one, other)| one.version != other.version).collect(),
@@ -56,16 +67,48 @@ impl Coordinator {
         Err(conflicts(&changed))
     }
 
+    /// Where capacity is enforced, checks it in all partitions before any of them is charged, and returns the round that
+    /// reads the items. Fails only if a partition throttles the check; the reads report other errors.
+    async fn admit_reads(&self, parts: &[Part<Get>], deadline: Deadline) -> Result<Round, Refusal> {
+        let [first, _, ..] = parts else { return Ok(Round::Items) };
+        if self.door.admitting_node(first.place.table, first.place.token).is_none() {
+            return Ok(Round::Items);
+        }
+        let mut checks = Vec::with_capacity(parts.len());
+        for Part { place, .. } in parts {
+            checks.push(self.door.submit(
+                place.table,
+                place.token,
+                CheckCapacity.into(),
+                Consistency::Strong,
+                deadline,
+            ));
+        }
+        let mut outcomes = Vec::with_capacity(parts.len());
+        for outcome in join_all(checks).await {
+            outcomes.push(match outcome {
+                Err(refusal @ Refusal::Throttled(_)) => Err(refusal),
+                _ => Ok(()),
+            });
+        }
+        throttled(parts, &outcomes).map_or(Ok(Round::AdmittedItems), Err)
+    }
+
     async fn read(
         &self,
         parts: &[Part<Get>],
-        versions_only: bool,
+        round: Round,
         reserve: Reserve<'_>,
         deadline: Deadline,
     ) -> Result<Vec<TransactGot>, Refusal> {
         let each = parts.iter().map(|part| async move {
-            let get = TransactGet { gets: part.items.clone(), versions_only };
-            let got = self.door.ask((part.place.table, part.place.token), get, Consistency::Strong, deadline).await?;
+            let get = TransactGet { gets: part.items.clone(), versions_only: round == Round::Versions };
+            let command: Command = match round {
+                Round::AdmittedItems => AdmittedRead::TransactGet(get).into(),
+                Round::Items | Round::Versions => get.into(),
+            };
+            let outcome = self.door.submit(part.place.table, part.place.token, command, Consistency::Strong, deadline);
+            let got = TransactGet::answered(outcome.await)?;
             reserve(got.iter().flatten().filter_map(|one| one.got.item.as_ref()).map(|item| item.len()).sum())?;
             Ok::<_, Refusal>(got)
         });

@@ -170,6 +170,21 @@ impl Paging {
         })
     }
 
+    /// The tokens that the request may still read, in the order in which it would read them.
+    pub fn remaining_tokens(&self) -> Vec<TokenRange> {
+        let of_stretch = |stretch: &Stretch| match stretch {
+            Stretch::Tokens(tokens) => *tokens,
+            keyed => TokenRange { first: keyed.first(), last: keyed.first() },
+        };
+        let current = self.rest(&of_stretch(&self.stretch));
+        std::iter::once(current).chain(self.rest.iter().map(of_stretch)).collect()
+    }
+
+    /// Bytes of the items or index entries that were evaluated so far.
+    pub fn read_bytes(&self) -> u64 {
+        self.found.read_bytes
+    }
+
     /// What of the tokens is still to be read.
     fn rest(&self, tokens: &TokenRange) -> TokenRange {
         TokenRange { first: self.next.unwrap_or(tokens.first).max(tokens.first), last: tokens.last }

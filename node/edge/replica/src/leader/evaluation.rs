@@ -152,8 +152,10 @@ impl Evaluation {
             let _ = reply_to.send(Err(Refusal::Overloaded));
             return Turn::Taken;
         }
-        // A repeat that changes nothing was paid for by the first attempt.
-        let is_paid = evaluated.effects.is_none() && request.attempt == Attempt::Repeated;
+        // A repeat that changes nothing was paid for by the first attempt. A `Prepare` that succeeds without effects
+        // is a first attempt that its repeat has overtaken.
+        let is_duplicate = request.attempt == Attempt::Repeated || matches!(evaluated.reply, Ok(Reply::Prepared(_)));
+        let is_paid = evaluated.effects.is_none() && is_duplicate;
         if !is_paid && let Err(throttled) = shared.metering.charge(&request, &evaluated.reply, table.as_deref(), now) {
             let _ = reply_to.send(Err(Refusal::Throttled(throttled)));
             return Turn::Taken;
