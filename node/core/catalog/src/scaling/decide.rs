@@ -61,8 +61,8 @@ pub fn decide(target: &ScalableTarget, provisioned: u64, consumed: &[f64], now_m
 /// When an increase (`is_out`) or a decrease last failed. `None` if nothing failed since the target was last
 /// registered.
 fn last_failure_ms(target: &ScalableTarget, is_out: bool) -> Option<u64> {
-    let mut failed = target.activities.iter().filter(|one| one.failure.is_some() && one.cause.is_out() == is_out);
-    target.last_failed_ms.and(failed.next_back()).map(|activity| activity.at_ms)
+    let failed = target.activities.iter().rfind(|one| one.failure.is_some() && one.cause.is_out() == is_out);
+    target.last_failed_ms.and(failed).map(|activity| activity.at_ms)
 }
 
 /// Units with which `consumed` is exactly the target.
