@@ -19,7 +19,7 @@ from botocore.exceptions import ClientError
 from measuring import read_arguments, say, write_batch
 
 THROTTLED = {"ProvisionedThroughputExceededException", "ThrottlingException", "TransactionCanceledException"}
-# Seconds after the first throttled request in which the rest of the saved capacity is used up.
+# Seconds after throttling begins in which the rest of the saved capacity is used up.
 WARM_UP_SECONDS = 3
 KEYS = [{"pk": {"S": str(number)}} for number in range(24)]
 ITEMS = [key | {"g": key["pk"], "body": {"S": "x" * 3_900}} for key in KEYS]
@@ -96,8 +96,8 @@ def measure(client, table, case, asked):
     """The throughput of each round, as a fraction of the capacity."""
     create_table(client, table, asked.units)
     units = consumed_units(client, *requests(table)[case])
-    if all(itertools.islice(units, 10_000)):
-        sys.exit(f"{case} was never throttled: lower --units")
+    if all(sum_for(1, units) > 1.5 * asked.units for _ in range(60)):
+        sys.exit(f"{case} is not held to its capacity after a minute")
     sum_for(WARM_UP_SECONDS, units)
     rounds = [sum_for(asked.seconds, units) / (asked.units * asked.seconds) for _ in range(asked.rounds)]
     client.delete_table(TableName=table)
