@@ -5,8 +5,11 @@ use crate::{job::Job, lifecycle::tell_all};
 use stator_archive::{File, Folder, Manifest, Part};
 use stator_backups::{ArchiveError, is_shared};
 use stator_catalog::{
-    Catalog, TableDescription,
-    archive::{BackupState, Chain, ChainChange, ChainId, ChainState, chains_read_by_time, needed_chains},
+    Catalog, TableDescription, TableStatus,
+    archive::{
+        BackupState, Chain, ChainChange, ChainId, ChainState, LAST_BACKUP_ATTEMPTS_MAX, chains_read_by_time,
+        needed_chains,
+    },
 };
 use stator_item::TableId;
 use stator_partition::{Refusal, archive::KeepChains};
@@ -44,6 +47,16 @@ struct Needs<'a> {
     awaited: BTreeSet<ChainId>,
 }
 
+impl Needs<'_> {
+    /// Whether the last backup of a deleted table must wait until the files of its failed attempts are deleted.
+    fn has_many_failed_copies(&self, table: TableId) -> bool {
+        let chains = self.catalog.archive.chains_of(table);
+        let failed = chains.filter(|chain| chain.failure.is_some() && !self.needed.contains(&chain.id));
+        self.catalog.table_by_id(table).is_some_and(|table| table.status == TableStatus::Deleting)
+            && failed.count() >= LAST_BACKUP_ATTEMPTS_MAX
+    }
+}
+
 impl Chains {
     fn needs<'a>(&self, catalog: &'a Catalog) -> Needs<'a> {
         let now_ms = self.0.retention_ms(catalog);
@@ -65,7 +78,7 @@ impl Chains {
             }
             _ if !needed.contains(&chain.id) => Some(Step::Drop),
             ChainState::Ended { .. } => None,
-            ChainState::Beginning => Some(Step::Begin),
+            ChainState::Beginning => (!needs.has_many_failed_copies(chain.table)).then_some(Step::Begin),
             ChainState::Open if !chain.is_copied() => Some(Step::Describe),
             ChainState::Open if !catalog.archive.is_current(chain) => {
                 (!awaited.contains(&chain.id)).then_some(Step::End)

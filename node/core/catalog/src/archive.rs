@@ -13,7 +13,7 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 
-pub use backup::{BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, Moment};
+pub use backup::{BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, LAST_BACKUP_ATTEMPTS_MAX, Moment};
 pub use chain::{Chain, ChainChange, ChainId, ChainState, RECOVERED, WrappedKey};
 pub use change::{ArchiveChange, ArchiveRefusal};
 pub(crate) use change::{go_on, recovered};
@@ -36,6 +36,9 @@ pub const DAY_MS: u64 = 86_400_000;
 pub const RECOVERY_DAYS_MAX: u8 = 35;
 /// The first cluster format with the lease, the protection from wrong clocks, and policies that outlive their tables.
 pub const SAFEGUARDS_FORMAT: u32 = 5;
+/// The first cluster format in which a longer `keep_ms` applies to existing backups, and in which the last backup of a
+/// deleted table is never given up.
+const KEEP_BACKUPS_FORMAT: u32 = 6;
 
 /// The times to which a table can be restored, in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

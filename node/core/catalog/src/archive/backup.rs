@@ -1,6 +1,9 @@
 //! Backups: names for moments of chains.
 
-use super::{ArchiveRefusal, ChainId, DAY_MS, Inventory, RECOVERY_DAYS_MAX, RestoreSource, SAFEGUARDS_FORMAT};
+use super::{
+    ArchiveRefusal, ChainId, DAY_MS, Inventory, KEEP_BACKUPS_FORMAT, RECOVERY_DAYS_MAX, RestoreSource,
+    SAFEGUARDS_FORMAT,
+};
 use crate::{CatalogRefusal, JobId, Outcome, Stamp, TableDescription, step::done_if};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
@@ -8,8 +11,9 @@ use std::{collections::BTreeMap, sync::Arc};
 /// Most backups of a cluster: each has a table's description in the catalog, which nodes send each other whole.
 /// The last backups of deleted tables do not count, because clients cannot delete them.
 pub const BACKUPS_MAX: usize = 5_000;
-/// A store that damages whatever it gets is not filled with copies of a deleted table.
-const LAST_BACKUP_ATTEMPTS_MAX: usize = 10;
+/// Most failed copies of a deleted table in the archive, so that a store that damages all files is not filled with them.
+/// The next attempt waits until one is deleted. Before cluster format 6 the backup failed instead.
+pub const LAST_BACKUP_ATTEMPTS_MAX: usize = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BackupKind {
@@ -114,6 +118,15 @@ impl Inventory {
         id
     }
 
+    /// Keeps the table's scheduled backups for at least `keep_ms` after their creation.
+    pub(super) fn extend_scheduled_backups(&mut self, table: &str, keep_ms: u64) {
+        let is_scheduled = |backup: &Backup| backup.kind == BackupKind::Scheduled && backup.table.name == table;
+        for backup in self.backups.values_mut().filter(|backup| is_scheduled(backup)).map(Arc::make_mut) {
+            let until_ms = backup.id.created_ms.saturating_add(keep_ms);
+            backup.expires_ms = backup.expires_ms.map(|expires_ms| expires_ms.max(until_ms));
+        }
+    }
+
     pub(super) fn check_backups(&self, format: u32) -> Result<(), CatalogRefusal> {
         let counted = self.backups.values().filter(|backup| backup.state != BackupState::Deleted);
         if counted.filter(|backup| backup.kind != BackupKind::System || format < SAFEGUARDS_FORMAT).count()
@@ -205,13 +218,14 @@ impl Inventory {
 
     /// The backups of a broken chain that are not whole yet will never be. But the last one of a table that is being deleted begins anew:
     /// nobody has written since, and the table's items are the only good copy.
-    pub(super) fn fail_backups(&mut self, chain: ChainId, reason: &str, is_damage: bool, at: &Stamp) {
+    pub(super) fn fail_backups(&mut self, chain: ChainId, reason: &str, is_damage: bool, format: u32, at: &Stamp) {
         let unfinished = self.backups_of(chain).filter(|backup| backup.state == BackupState::Creating);
         for mut backup in unfinished.map(|backup| Backup::clone(backup)).collect::<Vec<_>>() {
             let later = self.chains_of(backup.table.id).filter(|chain| chain.id.0 >= backup.id.created_ms);
             // After a clock was ahead, older chains have later ids, too. `Break` counts them, as format 4 did.
             let attempts = later.filter(|chain| chain.failure.is_some() || !is_damage).count();
-            if backup.kind == BackupKind::System && attempts < LAST_BACKUP_ATTEMPTS_MAX {
+            let may_retry = format >= KEEP_BACKUPS_FORMAT || attempts < LAST_BACKUP_ATTEMPTS_MAX;
+            if backup.kind == BackupKind::System && may_retry {
                 (backup.chain, backup.moment) = (self.chain_for_backup(&backup.table, at), None);
             } else {
                 backup.state = BackupState::Failed(reason.to_owned());

@@ -150,6 +150,7 @@ impl Inventory {
         (table, id): (TableId, ChainId),
         change: ChainChange,
         is_needed: bool,
+        format: u32,
         at: &Stamp,
     ) -> Outcome {
         let Some(before) = self.chain(table, id).cloned() else { return Outcome::Unchanged };
@@ -178,7 +179,7 @@ impl Inventory {
                 chain.is_continuous &= chain.is_copied();
                 (chain.state, chain.failure) = (ChainState::Ended { until_ms: at.now_ms }, Some(reason.clone()));
                 self.chains.insert((table, id), Arc::new(chain));
-                self.fail_backups(id, &reason, is_damage, at);
+                self.fail_backups(id, &reason, is_damage, format, at);
                 return Outcome::Done;
             }
             (ChainChange::Drop { now_ms }, ChainState::Beginning | ChainState::Open | ChainState::Ended { .. })

@@ -119,6 +119,9 @@ impl ArchiveChange {
             }
             ArchiveChange::Schedule { table, every_and_keep_ms: Some((every_ms, keep_ms)) } => {
                 serving_table(catalog, &table)?;
+                if catalog.format >= super::KEEP_BACKUPS_FORMAT {
+                    inventory(catalog).extend_scheduled_backups(&table, keep_ms);
+                }
                 let new = Schedule { every_ms, keep_ms, since_ms: at.now_ms, last_ms: 0 };
                 let schedule = inventory(catalog).schedules.entry(table).or_insert(new);
                 (schedule.every_ms, schedule.keep_ms) = (every_ms, keep_ms);
@@ -177,7 +180,8 @@ fn change_chain(catalog: &mut Catalog, key @ (_, id): (TableId, ChainId), change
         _ => (false, change),
     };
     let at = Stamp { now_ms: retained_from_ms(catalog, at.now_ms) };
-    inventory(catalog).change_chain(key, change, is_needed, &at)
+    let format = catalog.format;
+    inventory(catalog).change_chain(key, change, is_needed, format, &at)
 }
 
 fn set_session(catalog: &mut Catalog, node: NodeId, id: u64) -> Outcome {

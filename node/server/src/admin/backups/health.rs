@@ -119,7 +119,8 @@ fn late(catalog: &Catalog, now_ms: u64, command: &dyn Fn(String) -> String) -> V
         let advice = match catalog.table(table) {
             Some(_) => PAGE.to_owned(),
             None => {
-                format!("the table is gone. {} ends its schedule", command(format!("backup schedule {table} --off")))
+                let off = command(format!("backup schedule {table} --off"));
+                format!("the table is gone. {off} ends its schedule, and lets its last scheduled backup expire")
             }
         };
         format!("the scheduled backup of table {table} is late: {advice}")

@@ -332,3 +332,33 @@ fn a_session_replaces_that_of_the_same_node_and_needs_format_5() {
     }
     assert_eq!(world.catalog.archive_sessions, [(NodeId(1), 8)].into());
 }
+
+#[test]
+fn a_longer_retention_applies_to_existing_scheduled_backups_and_a_shorter_one_does_not() {
+    let mut world = World::new();
+    world.catalog.format = KEEP_BACKUPS_FORMAT;
+    let keep =
+        |days: u64| ArchiveChange::Schedule { table: "music".into(), every_and_keep_ms: Some((DAY_MS, days * DAY_MS)) };
+    world.step(keep(7)).unwrap();
+    let backup = world.backup(ArchiveChange::ScheduledBackup { table: "music".into(), number: 1 });
+    for days in [90, 3] {
+        world.step(keep(days)).unwrap();
+        assert_eq!(world.catalog.archive.backups[&backup].expires_ms, Some(backup.created_ms + 90 * DAY_MS));
+    }
+}
+
+#[test]
+fn a_deleted_table_waits_for_its_last_backup_however_often_the_copy_fails() {
+    for (format, is_waiting) in [(KEEP_BACKUPS_FORMAT, true), (SAFEGUARDS_FORMAT, false)] {
+        let mut world = World::new();
+        world.catalog.format = format;
+        world.recover(Some(1));
+        world.copy();
+        world.step(Change::DeleteTable { name: "music".into() }).unwrap();
+        let last = JobId { created_ms: world.now_ms, number: 0 };
+        for _ in 0..=LAST_BACKUP_ATTEMPTS_MAX {
+            world.chain(world.catalog.archive.backups[&last].chain, ChainChange::Damaged { reason: "lost".into() });
+        }
+        assert_eq!(world.catalog.archive.is_writing(world.table), is_waiting);
+    }
+}
