@@ -166,6 +166,10 @@ def test_a_restore_that_hangs_is_cancelled(client, node, proxy, orders):
         stator(node, "restore", orders, "--to", f"{orders}-back", "--no-wait")
         fault.wait_hit()
         assert "is being restored" in stator(node, "restore", orders, "--cancel", exits=1)
+        # The backup is no longer the latest state, so a restore of that must not report the running one as its own.
+        recovery = {"PointInTimeRecoveryEnabled": True}
+        client.update_continuous_backups(TableName=orders, PointInTimeRecoverySpecification=recovery)
+        assert "use --time" in stator(node, "restore", orders, "--to", f"{orders}-back", exits=1)
         stator(node, "restore", orders, "--to", f"{orders}-back", "--cancel")
         wait_until(lambda: f"{orders}-back" not in client.list_tables()["TableNames"], what="the deletion")
     assert orders not in warnings(node).replace(f"/{orders}/", "")

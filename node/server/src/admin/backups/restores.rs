@@ -48,18 +48,24 @@ impl Backups {
         };
         let (catalog, chain) = (self.catalog().await, request.chain.map(ChainId));
         if let Some(taken) = catalog.table(target) {
-            let is_asked = |restore: &&Arc<Restore>| does(restore, table, (&wanted, chain), request.archive.as_deref());
-            let exists = || {
-                Status::already_exists(format!(
-                    "there is a table {target}: name a new one with --to. To replace it: docs/backups.md#back-under-the-old-name"
-                ))
+            let wanted = match self.source(&catalog, table, &wanted) {
+                Ok(Source::Backup(backup)) if request.archive.is_none() => Wanted::Backup(backup.id.to_string()),
+                _ => wanted,
             };
-            return catalog
-                .archive
-                .restore(taken.id)
-                .filter(is_asked)
-                .map(|one| shown(taken.id, one))
-                .ok_or_else(exists);
+            return match catalog.archive.restore(taken.id) {
+                Some(running) if does(running, table, (&wanted, chain), request.archive.as_deref()) => {
+                    Ok(shown(taken.id, running))
+                }
+                Some(running) => Err(Status::already_exists(format!(
+                    "{target} is being restored from {}: to follow that restore, use --time {}. Otherwise name a new \
+                     table with --to, or add --cancel",
+                    running.source_table_name,
+                    show::moment(running.at_ms)
+                ))),
+                None => Err(Status::already_exists(format!(
+                    "there is a table {target}: name a new one with --to. To replace it: docs/backups.md#back-under-the-old-name"
+                ))),
+            };
         }
         let Some(location) = request.archive else {
             let source = self.source(&catalog, table, &wanted)?;
@@ -232,7 +238,8 @@ fn does(restore: &Restore, table: &str, (wanted, chain): (&Wanted, Option<ChainI
         RestoreSource::Manifest { location, key } => (location.as_deref(), key.clone()),
     };
     let has_moment = match wanted {
-        Wanted::Latest => true,
+        // The running restore may be of an older moment than the latest.
+        Wanted::Latest => false,
         Wanted::Backup(id) => source.contains(id),
         Wanted::At(at_ms) => restore.at_ms == *at_ms,
     };

@@ -43,7 +43,7 @@ pub async fn run(
     let restore = node.restore_table(request).await.map_err(change_failed)?.into_inner();
     announce(&table, &restore);
     if !no_wait {
-        let then = "`stator status` shows the table, and the same command follows it again";
+        let then = "`stator status` shows the table, and the same command with the --time above follows it again";
         let items = follow(&mut node, &restore, then).await?;
         let with = items.map(|items| format!(" with {}", show::counted(items, "items"))).unwrap_or_default();
         show::line(&format!(
