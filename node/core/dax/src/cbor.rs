@@ -207,7 +207,6 @@ impl<'b> Reader<'b> {
     /// A key, the values of an item, or an expression.
     pub fn bytes(&mut self) -> Result<Bytes, WireError> {
         match self.head()? {
-            // A value takes some thirty times the memory of the byte that it may come in, so this bounds what a request takes.
             Head::Bytes(length) if length > PART_BYTES_MAX as u64 => Err(WireError::TooLong { max: PART_BYTES_MAX }),
             Head::Bytes(length) => self.take(length).map(Bytes::copy_from_slice),
             _ => Err(WireError::Unexpected("something else than bytes")),

@@ -7,9 +7,10 @@ use crate::{
 };
 use stator_expression::{
     Assignment, Comparator, Condition, ConditionStep, ExpressionError, KeyCondition, Kind, Operand, PATH_DEPTH_MAX,
-    Path, Projection, Step, Test, Update, ValueStep, ValueType,
+    Path, Problem, Projection, REPEATED_BYTES_MAX, Step, Test, Update, ValueStep, ValueType,
 };
-use stator_item::Value;
+use stator_item::{Value, size::heap_bytes};
+use std::cell::Cell;
 
 /// Most operators of an expression, as of its text. No tree is deeper.
 const OPERATORS_MAX: usize = 300;
@@ -19,7 +20,7 @@ const LIST_INDEX: u64 = 3324;
 const FORM: u64 = 1;
 
 /// What a node of a tree is.
-mod heads {
+pub(crate) mod heads {
     pub const EQUAL: u64 = 0;
     pub const NOT_EQUAL: u64 = 1;
     pub const LESS: u64 = 2;
@@ -53,7 +54,16 @@ const UNKNOWN: WireError = WireError::Unexpected("an unknown operator");
 
 /// The plan of a condition, filter or key condition.
 pub fn read_condition(bytes: &[u8], kind: Kind) -> Result<Condition, WireError> {
-    let (mut trees, mut steps) = (Trees::read(bytes, kind)?, Vec::new());
+    read_condition_counting(bytes, kind, &Cell::new(0))
+}
+
+/// Like [`read_condition`]. `repeated_bytes` counts repeated uses of values over all expressions of a transaction.
+pub(crate) fn read_condition_counting(
+    bytes: &[u8],
+    kind: Kind,
+    repeated_bytes: &Cell<usize>,
+) -> Result<Condition, WireError> {
+    let (mut trees, mut steps) = (Trees::read(bytes, kind, repeated_bytes)?, Vec::new());
     trees.condition(&mut steps)?;
     trees.end()?;
     Condition::from_steps(steps).ok_or(UNKNOWN)
@@ -66,7 +76,12 @@ pub fn read_key_condition(bytes: &[u8]) -> Result<KeyCondition, WireError> {
 
 /// The plan of an update expression.
 pub fn read_update(bytes: &[u8]) -> Result<Update, WireError> {
-    let mut trees = Trees::read(bytes, Kind::Update)?;
+    read_update_counting(bytes, &Cell::new(0))
+}
+
+/// Like [`read_update`], with the count of [`read_condition_counting`].
+pub(crate) fn read_update_counting(bytes: &[u8], repeated_bytes: &Cell<usize>) -> Result<Update, WireError> {
+    let mut trees = Trees::read(bytes, Kind::Update, repeated_bytes)?;
     let mut update = Update::default();
     for _ in 0..trees.tree.array()? {
         trees.action(&mut update)?;
@@ -79,7 +94,8 @@ pub fn read_update(bytes: &[u8]) -> Result<Update, WireError> {
 pub fn read_projection(bytes: &[u8]) -> Result<Projection, WireError> {
     let mut tree = Reader::new(bytes);
     check_form(&mut tree, 2)?;
-    let mut trees = Trees { kind: Kind::Projection, tree, values: Vec::new(), operators: 0 };
+    let repeated_bytes = &Cell::new(0);
+    let mut trees = Trees { kind: Kind::Projection, tree, values: Vec::new(), repeated_bytes, operators: 0 };
     let mut paths = Vec::new();
     for _ in 0..trees.tree.array()? {
         paths.push(trees.whole_path()?);
@@ -97,14 +113,15 @@ fn check_form(reader: &mut Reader<'_>, length: u64) -> Result<(), WireError> {
 struct Trees<'b> {
     kind: Kind,
     tree: Reader<'b>,
-    /// What [`heads::VALUE`] refers to.
-    values: Vec<Value>,
+    /// What [`heads::VALUE`] refers to, and whether each has been used.
+    values: Vec<(Value, bool)>,
+    repeated_bytes: &'b Cell<usize>,
     operators: usize,
 }
 
 impl<'b> Trees<'b> {
     /// Finds the values, which stand behind the trees.
-    fn read(bytes: &'b [u8], kind: Kind) -> Result<Trees<'b>, WireError> {
+    fn read(bytes: &'b [u8], kind: Kind, repeated_bytes: &'b Cell<usize>) -> Result<Trees<'b>, WireError> {
         let mut tree = Reader::new(bytes);
         check_form(&mut tree, 3)?;
         let mut behind = tree.clone();
@@ -113,10 +130,10 @@ impl<'b> Trees<'b> {
         let tree = Reader::new(tree.take(length as u64)?);
         let mut values = Vec::new();
         for _ in 0..behind.array()? {
-            values.push(value::read(&mut behind)?);
+            values.push((value::read(&mut behind)?, false));
         }
         behind.end()?;
-        Ok(Trees { kind, tree, values, operators: 0 })
+        Ok(Trees { kind, tree, values, repeated_bytes, operators: 0 })
     }
 
     fn end(&self) -> Result<(), WireError> {
@@ -195,8 +212,16 @@ impl<'b> Trees<'b> {
 
     fn value(&mut self) -> Result<Value, WireError> {
         let place = usize::try_from(self.tree.unsigned()?).ok();
-        let value = place.and_then(|place| self.values.get(place));
-        value.cloned().ok_or(WireError::Unexpected("a value that is missing"))
+        let value = place.and_then(|place| self.values.get_mut(place));
+        let (value, is_used) = value.ok_or(WireError::Unexpected("a value that is missing"))?;
+        if std::mem::replace(is_used, true) {
+            self.repeated_bytes.set(self.repeated_bytes.get() + heap_bytes(value));
+        }
+        if self.repeated_bytes.get() > REPEATED_BYTES_MAX {
+            let problem = Problem::SubstitutesTooLarge { bytes_max: REPEATED_BYTES_MAX };
+            return Err(ExpressionError::Invalid { kind: self.kind, problem }.into());
+        }
+        Ok(value.clone())
     }
 
     fn whole_path(&mut self) -> Result<Path, WireError> {

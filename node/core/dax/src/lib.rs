@@ -10,6 +10,7 @@
 
 mod attribute_list;
 mod cbor;
+mod count;
 mod expression;
 mod frame;
 mod key;
@@ -24,6 +25,7 @@ mod value;
 
 pub use attribute_list::{EMPTY_LIST, attribute_list_id};
 pub use cbor::{Head, WireError, write_bytes, write_float, write_head, write_text};
+pub use count::{ValueCounts, count_values};
 pub use expression::{read_condition, read_key_condition, read_projection, read_update};
 pub use frame::Framer;
 pub use key::{KeyTypes, read_key, write_key};

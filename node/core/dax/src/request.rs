@@ -2,7 +2,7 @@
 
 use crate::{
     cbor::{Reader, WireError},
-    expression::{read_condition, read_key_condition, read_projection, read_update},
+    expression::{read_condition_counting, read_key_condition, read_projection, read_update_counting},
     message::Method,
     options::{Options, read_options},
     value,
@@ -14,7 +14,7 @@ use stator_item::{
     size::{ITEM_BYTES_MAX, value_size},
     value::check_name,
 };
-use std::collections::BTreeSet;
+use std::{cell::Cell, collections::BTreeSet};
 
 /// Who says that he sends the requests of a connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -305,8 +305,10 @@ fn read_writes(arguments: &[Bytes]) -> Result<Vec<TransactionWrite>, WireError> 
     let values = columns.optional(3, |values| read_values(&values.bytes()?))?;
     // The fourth is for `ReturnValues`, which transactions do not have.
     let on_failure = columns.optional(5, Reader::unsigned)?;
-    let conditions = columns.optional(6, |condition| read_condition(&condition.bytes()?, Kind::Condition))?;
-    let updates = columns.optional(7, |update| read_update(&update.bytes()?))?;
+    let repeated_bytes = Cell::new(0);
+    let conditions = columns
+        .optional(6, |condition| read_condition_counting(&condition.bytes()?, Kind::Condition, &repeated_bytes))?;
+    let updates = columns.optional(7, |update| read_update_counting(&update.bytes()?, &repeated_bytes))?;
     let mut writes = Vec::new();
     let changes = values.into_iter().zip(updates);
     let conditions = on_failure.into_iter().zip(conditions);

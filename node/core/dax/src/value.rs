@@ -18,18 +18,19 @@ const BINARY_SET: u64 = 3323;
 /// Reads one value from the beginning of these bytes. Returns it with what is behind it.
 pub fn read_value(bytes: &[u8]) -> Result<(Value, &[u8]), WireError> {
     let mut reader = Reader::new(bytes);
-    let value = read(&mut reader)?;
+    let value = read_nested(&mut reader, NESTING_LEVELS_MAX, std::convert::identity)?;
     Ok((value, reader.rest()))
 }
 
+/// Reads a value of a request. A list, map or set is a [`Value::Encoded`].
 pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Value, WireError> {
-    read_nested(reader, NESTING_LEVELS_MAX)
+    read_nested(reader, NESTING_LEVELS_MAX, Value::into_encoded)
 }
 
-/// Most levels that are left.
-fn read_nested(reader: &mut Reader<'_>, levels: usize) -> Result<Value, WireError> {
+/// `levels`: the most levels that are left. `finish` is applied to every value, innermost first.
+fn read_nested(reader: &mut Reader<'_>, levels: usize, finish: fn(Value) -> Value) -> Result<Value, WireError> {
     let levels = levels.checked_sub(1).ok_or(ValueError::NestedTooDeep)?;
-    Ok(match reader.head()? {
+    let value = match reader.head()? {
         Head::Text(length) => Value::String(reader.utf8(length)?.to_owned()),
         Head::Bytes(length) => Value::Binary(Bytes::copy_from_slice(reader.take(length)?)),
         Head::False => Value::Bool(false),
@@ -39,7 +40,7 @@ fn read_nested(reader: &mut Reader<'_>, levels: usize) -> Result<Value, WireErro
             // A length is believed only as far as elements come.
             let mut list = Vec::new();
             for _ in 0..length {
-                list.push(read_nested(reader, levels)?);
+                list.push(read_nested(reader, levels, finish)?);
             }
             Value::List(list)
         }
@@ -48,7 +49,7 @@ fn read_nested(reader: &mut Reader<'_>, levels: usize) -> Result<Value, WireErro
             for _ in 0..length {
                 let name = reader.text()?;
                 check_name(name).map_err(ValueError::from)?;
-                map.insert(name.to_owned(), read_nested(reader, levels)?);
+                map.insert(name.to_owned(), read_nested(reader, levels, finish)?);
             }
             Value::Map(map)
         }
@@ -59,7 +60,8 @@ fn read_nested(reader: &mut Reader<'_>, levels: usize) -> Result<Value, WireErro
         Head::Array(None) | Head::Map(None) | Head::Break => {
             return Err(WireError::Unexpected("a value without a length"));
         }
-    })
+    };
+    Ok(finish(value))
 }
 
 fn read_set(tag: u64, reader: &mut Reader<'_>) -> Result<Value, WireError> {
@@ -67,7 +69,7 @@ fn read_set(tag: u64, reader: &mut Reader<'_>) -> Result<Value, WireError> {
     let mut members = Vec::new();
     for _ in 0..length {
         // No set has sets, lists or maps.
-        members.push(read_nested(reader, 1)?);
+        members.push(read_nested(reader, 1, std::convert::identity)?);
     }
     let set = match (tag, Value::set_of(members.clone())) {
         (STRING_SET, None) if length == 0 => return Err(ValueError::EmptyStringSet.into()),
@@ -148,6 +150,7 @@ pub fn write_value(value: &Value, out: &mut Vec<u8>) {
         Value::StringSet(set) => write_set(STRING_SET, set, |text, out| write_text(text, out), out),
         Value::NumberSet(set) => write_set(NUMBER_SET, set, |number, out| write_number(*number, out), out),
         Value::BinarySet(set) => write_set(BINARY_SET, set, |bytes, out| write_bytes(bytes, out), out),
+        Value::Encoded(encoded) => write_value(&encoded.expand(), out),
     }
 }
 

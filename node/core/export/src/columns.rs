@@ -140,6 +140,7 @@ pub fn write_plain_json(value: &Value, out: &mut Vec<u8>) {
         Value::StringSet(set) => write_all("[", set, b']', out, |text, out| write_string(text, out)),
         Value::NumberSet(set) => write_all("[", set, b']', out, Number::write_text),
         Value::BinarySet(set) => write_all("[", set, b']', out, |bytes, out| binary(bytes, out)),
+        Value::Encoded(encoded) => write_plain_json(&encoded.expand(), out),
     }
 }
 

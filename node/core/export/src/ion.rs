@@ -39,6 +39,7 @@ fn write_value(value: &Value, out: &mut Vec<u8>) {
         Value::StringSet(set) => write_all("$dynamodb_SS::[", set, b']', out, |text, out| write_string(text, out)),
         Value::NumberSet(set) => write_all("$dynamodb_NS::[", set, b']', out, write_decimal),
         Value::BinarySet(set) => write_all("$dynamodb_BS::[", set, b']', out, |bytes, out| write_blob(bytes, out)),
+        Value::Encoded(encoded) => write_value(&encoded.expand(), out),
     }
 }
 

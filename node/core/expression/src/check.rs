@@ -2,7 +2,7 @@
 
 use crate::error::Problem;
 use crate::evaluate::order;
-use crate::plan::condition::{Comparator, Operand, Test};
+use crate::plan::condition::{Comparator, Operand, Test, ValueType};
 use crate::plan::path::{Path, Step};
 use stator_item::Value;
 use std::cmp::Ordering;
@@ -74,7 +74,7 @@ pub(crate) fn test(test: &Test) -> Result<(), Problem> {
         }
         Test::Contains(whole, part) => {
             operand_type("contains", whole, |value| {
-                !matches!(value, Value::Number(_) | Value::Bool(_) | Value::Null | Value::Map(_))
+                !matches!(ValueType::of(value), ValueType::Number | ValueType::Bool | ValueType::Null | ValueType::Map)
             })?;
             operands_distinct("contains", whole, [part])
         }

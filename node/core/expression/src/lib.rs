@@ -23,7 +23,7 @@ mod tests;
 
 pub use error::{ExpressionError, Kind, Problem, UpdateError};
 pub use evaluate::Updated;
-pub use placeholders::{Expressions, Placeholders, check_names, check_values};
+pub use placeholders::{Expressions, Placeholders, REPEATED_BYTES_MAX, check_names, check_values};
 pub use plan::condition::{Comparator, Condition, ConditionStep, Operand, Test, ValueType};
 pub use plan::joining::Joining;
 pub use plan::key_condition::{KeyCondition, KeyTest, RangeCondition, ResolvedCompound, ResolvedKeyCondition};

@@ -15,7 +15,7 @@ mod update;
 
 use crate::error::{ExpressionError, Kind, Problem};
 use crate::lexer::{Lexer, Token, TokenKind};
-use crate::placeholders::{Placeholders, SUBSTITUTES_BYTES_MAX};
+use crate::placeholders::{Placeholders, REPEATED_BYTES_MAX, SUBSTITUTES_BYTES_MAX};
 
 /// Longest expression.
 pub(crate) const EXPRESSION_BYTES_MAX: usize = 4096;
@@ -194,6 +194,9 @@ impl<'t, 'p> Parser<'t, 'p> {
         self.substitutes_bytes += bytes;
         if self.substitutes_bytes > SUBSTITUTES_BYTES_MAX {
             return Err(Problem::SubstitutesTooLarge { bytes_max: SUBSTITUTES_BYTES_MAX });
+        }
+        if self.placeholders.repeated_bytes() > REPEATED_BYTES_MAX {
+            return Err(Problem::SubstitutesTooLarge { bytes_max: REPEATED_BYTES_MAX });
         }
         Ok(())
     }

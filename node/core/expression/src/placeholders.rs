@@ -14,28 +14,54 @@ const PLACEHOLDER_BYTES_MAX: usize = 255;
 /// All names and all values of a request together: "the sum of the lengths of all ExpressionAttributeNames and
 /// ExpressionAttributeValues" (Developer Guide, Constraints).
 pub(crate) const SUBSTITUTES_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The most bytes that the second and later uses of placeholders may add to a request, over all of its expressions.
+/// Uses share a collection in memory, but a command that is hashed or sent to another node has a copy for each use.
+pub const REPEATED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Placeholders of one request, shared by all of its expressions.
 #[derive(Debug)]
 pub struct Placeholders<'a> {
     names: Substitutes<'a, String>,
     values: Substitutes<'a, Value>,
+    repeated_bytes: Cell<usize>,
 }
 
 impl<'a> Placeholders<'a> {
     /// The maps' keys have their `#` or `:`; see [`check_names`] and [`check_values`].
     pub fn new(names: &'a BTreeMap<String, String>, values: &'a BTreeMap<String, Value>) -> Placeholders<'a> {
-        Placeholders { names: Substitutes::new(names), values: Substitutes::new(values) }
+        Placeholders { names: Substitutes::new(names), values: Substitutes::new(values), repeated_bytes: Cell::new(0) }
+    }
+
+    /// Continues the count of [`repeated_bytes`](Placeholders::repeated_bytes) from the earlier items of a transaction.
+    pub fn after_repeats(self, repeated_bytes: usize) -> Placeholders<'a> {
+        Placeholders { repeated_bytes: Cell::new(repeated_bytes), ..self }
+    }
+
+    /// The bytes that repeated uses have added so far. Parsing fails above [`REPEATED_BYTES_MAX`].
+    pub fn repeated_bytes(&self) -> usize {
+        self.repeated_bytes.get()
+    }
+
+    fn count_repeat(&self, bytes: usize) {
+        self.repeated_bytes.set(self.repeated_bytes.get().saturating_add(bytes));
     }
 
     /// What `#name` stands for; it counts as used from now on.
     pub(crate) fn name(&self, placeholder: &str) -> Option<&'a str> {
-        self.names.get(placeholder).map(String::as_str)
+        let (name, is_repeat) = self.names.get(placeholder)?;
+        if is_repeat {
+            self.count_repeat(name.len());
+        }
+        Some(name.as_str())
     }
 
     /// What `:value` stands for; it counts as used from now on.
     pub(crate) fn value(&self, placeholder: &str) -> Option<&'a Value> {
-        self.values.get(placeholder)
+        let (value, is_repeat) = self.values.get(placeholder)?;
+        if is_repeat {
+            self.count_repeat(stator_item::size::heap_bytes(value));
+        }
+        Some(value)
     }
 
     /// Refuses placeholders that no expression parsed so far has used, names before values.
@@ -54,11 +80,11 @@ impl<'a, T> Substitutes<'a, T> {
         Substitutes(map.iter().map(|(key, substitute)| (key.as_str(), substitute, Cell::new(false))).collect())
     }
 
-    fn get(&self, placeholder: &str) -> Option<&'a T> {
+    /// The substitute, and whether it was used before.
+    fn get(&self, placeholder: &str) -> Option<(&'a T, bool)> {
         let place = self.0.binary_search_by(|(key, ..)| (*key).cmp(placeholder)).ok()?;
         let (_, substitute, used) = self.0.get(place)?;
-        used.set(true);
-        Some(substitute)
+        Some((*substitute, used.replace(true)))
     }
 
     fn all_used(&self, map: &'static str) -> Result<(), ExpressionError> {

@@ -6,6 +6,7 @@
 pub mod condition;
 pub mod joining;
 pub mod key_condition;
+mod memory;
 pub mod path;
 pub mod projection;
 pub mod search_condition;

@@ -13,7 +13,7 @@ mod write;
 mod write_encoded;
 
 pub use error::{ErrorKind, ValueError};
-pub use read::{binary_from_json, item_from_json, value_from_json};
+pub use read::{binary_from_json, encoded_value_from_json, item_from_json, value_from_json};
 pub use text::write_string;
 pub use tree::{Entries, Json};
 pub use write::{write_item_json, write_value_json};

@@ -10,6 +10,7 @@
 mod damage;
 pub(crate) mod decode;
 mod encode;
+mod encoded;
 mod serde;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ pub(crate) mod view;
 pub use damage::{Damage, RowError};
 pub use decode::{decode_item, get_binary, get_item_attribute};
 pub use encode::{encode_item_into, item_encoding};
+pub use encoded::{EncodedValue, decode_item_shallow};
 
 use crate::size::{item_size, item_size_encoded};
 use crate::timestamp::Timestamp;

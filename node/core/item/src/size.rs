@@ -45,6 +45,24 @@ pub fn value_size(value: &Value) -> usize {
         Value::StringSet(set) => set.iter().map(String::len).sum(),
         Value::NumberSet(set) => set.iter().map(|number| number.size()).sum(),
         Value::BinarySet(set) => set.iter().map(|bytes| bytes.len()).sum(),
+        Value::Encoded(encoded) => encoded.size(),
+    }
+}
+
+/// The approximate bytes that a value has allocated. Unlike the other sizes here, this is not DynamoDB's measure.
+pub fn heap_bytes(value: &Value) -> usize {
+    // An entry of a collection, in a vector or B-tree node that may be half empty.
+    const ENTRY_BYTES: usize = 2 * size_of::<Value>();
+    match value {
+        Value::String(text) => text.len(),
+        Value::Binary(bytes) => bytes.len(),
+        Value::Number(_) | Value::Bool(_) | Value::Null => 0,
+        Value::List(values) => values.iter().map(|value| ENTRY_BYTES + heap_bytes(value)).sum(),
+        Value::Map(map) => map.iter().map(|(name, value)| 2 * ENTRY_BYTES + name.len() + heap_bytes(value)).sum(),
+        Value::StringSet(set) => ENTRY_BYTES * set.len() + value_size(value),
+        Value::NumberSet(set) => ENTRY_BYTES * set.len(),
+        Value::BinarySet(set) => ENTRY_BYTES * set.len() + value_size(value),
+        Value::Encoded(encoded) => encoded.encoded_bytes(),
     }
 }
 
@@ -66,7 +84,7 @@ fn attributes_size(mut attributes: Attributes<'_>, levels_left: usize) -> Result
     Ok(size)
 }
 
-fn view_size(view: View<'_>, levels_left: usize) -> Result<usize, RowError> {
+pub(crate) fn view_size(view: View<'_>, levels_left: usize) -> Result<usize, RowError> {
     let mut size = 0;
     match view {
         View::PlainString(text) => size = tagged_string(text, true)?.len(),

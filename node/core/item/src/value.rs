@@ -1,7 +1,10 @@
 //! DynamoDB's ten attribute types.
 
 use crate::number::Number;
+use crate::row::EncodedValue;
 use bytes::Bytes;
+use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An item, or a nested map: attribute names to values. Ordered, so that equal items have equal encodings.
@@ -32,7 +35,7 @@ pub fn check_name(name: &str) -> Result<(), NameError> {
 }
 
 /// An attribute's value.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug)]
 pub enum Value {
     String(String),
     Number(Number),
@@ -44,6 +47,49 @@ pub enum Value {
     StringSet(BTreeSet<String>),
     NumberSet(BTreeSet<Number>),
     BinarySet(BTreeSet<Bytes>),
+    /// A list, map or set that is not decoded, and equals its decoded form. The collections of requests, of commands
+    /// and of [`decode_item_shallow`](crate::row::decode_item_shallow) have this form. Call [`Value::expanded`] before
+    /// matching on one of the five collection types.
+    Encoded(EncodedValue),
+}
+
+impl PartialEq for Value {
+    fn eq(&self, other: &Value) -> bool {
+        match (self, other) {
+            (Value::Encoded(first), Value::Encoded(second)) => first == second,
+            _ => self.type_name() == other.type_name() && self.cmp(other).is_eq(),
+        }
+    }
+}
+
+impl Eq for Value {}
+
+impl PartialOrd for Value {
+    fn partial_cmp(&self, other: &Value) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// An order for sets of values: by type, then by content. Expressions have their own order.
+impl Ord for Value {
+    fn cmp(&self, other: &Value) -> Ordering {
+        const TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "L", "M", "SS", "NS", "BS"];
+        let rank = |value: &Value| TYPES.iter().position(|name| *name == value.type_name());
+        match (self, other) {
+            (Value::String(first), Value::String(second)) => first.cmp(second),
+            (Value::Number(first), Value::Number(second)) => first.cmp(second),
+            (Value::Binary(first), Value::Binary(second)) => first.cmp(second),
+            (Value::Bool(first), Value::Bool(second)) => first.cmp(second),
+            (Value::List(first), Value::List(second)) => first.cmp(second),
+            (Value::Map(first), Value::Map(second)) => first.cmp(second),
+            (Value::StringSet(first), Value::StringSet(second)) => first.cmp(second),
+            (Value::NumberSet(first), Value::NumberSet(second)) => first.cmp(second),
+            (Value::BinarySet(first), Value::BinarySet(second)) => first.cmp(second),
+            (Value::Encoded(first), _) => first.expand().cmp(other),
+            (_, Value::Encoded(second)) => self.cmp(&second.expand()),
+            _ => rank(self).cmp(&rank(other)),
+        }
+    }
 }
 
 impl Value {
@@ -60,7 +106,45 @@ impl Value {
             Value::StringSet(_) => "SS",
             Value::NumberSet(_) => "NS",
             Value::BinarySet(_) => "BS",
+            Value::Encoded(encoded) => encoded.empty().type_name(),
         }
+    }
+
+    /// Whether this is a set of strings, numbers or binaries.
+    pub fn is_set(&self) -> bool {
+        matches!(self.type_name(), "SS" | "NS" | "BS")
+    }
+
+    /// Turns a list, map or set into [`Value::Encoded`]. Other values are returned as they are.
+    pub fn into_encoded(self) -> Value {
+        match self {
+            Value::List(_) | Value::Map(_) | Value::StringSet(_) | Value::NumberSet(_) | Value::BinarySet(_) => {
+                Value::Encoded(EncodedValue::of(&self))
+            }
+            other => other,
+        }
+    }
+
+    /// Decodes one level of a [`Value::Encoded`] in place. Does nothing to other values.
+    pub fn expand(&mut self) -> &mut Value {
+        if let Value::Encoded(encoded) = self {
+            *self = encoded.expand();
+        }
+        self
+    }
+
+    /// This value with its outermost level decoded.
+    pub fn expanded(&self) -> Cow<'_, Value> {
+        match self {
+            Value::Encoded(encoded) => Cow::Owned(encoded.expand()),
+            other => Cow::Borrowed(other),
+        }
+    }
+
+    /// Like [`Value::expanded`], for an owned value.
+    pub fn into_expanded(mut self) -> Value {
+        self.expand();
+        self
     }
 
     /// The set of these values; `None`: they are not all strings, all numbers or all binaries, or there are none.
@@ -87,6 +171,7 @@ impl Value {
         match self {
             Value::List(values) => values.iter().any(|value| value.nests_deeper(levels_inside)),
             Value::Map(map) => map.values().any(|value| value.nests_deeper(levels_inside)),
+            Value::Encoded(encoded) => encoded.nests_deeper(levels),
             _ => false,
         }
     }

@@ -30,6 +30,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{CapacityKind, TableDescription};
+use stator_expression::{Condition, Projection, Update};
 
 /// Names a command, however often it is sent: a repeat has the effect and the reply of the first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
@@ -317,6 +318,33 @@ impl Command {
             Command::TransactOne(one) => one.writes.iter().any(adds),
             Command::Prepare(prepare) => prepare.writes.iter().any(adds),
             _ => false,
+        }
+    }
+
+    /// The approximate bytes of memory that the command's expressions hold, which can be many times their encoding.
+    pub fn expression_bytes(&self) -> usize {
+        let condition = |condition: &Option<Condition>| condition.as_ref().map_or(0, Condition::memory_bytes);
+        let projection = |projection: &Option<Projection>| projection.as_ref().map_or(0, Projection::memory_bytes);
+        let update = |item: &UpdateItem| {
+            condition(&item.options.condition) + item.update.as_ref().map_or(0, Update::memory_bytes)
+        };
+        let write = |write: &TransactionWrite| match write {
+            TransactionWrite::Put(put) => condition(&put.options.condition),
+            TransactionWrite::Update(item) => update(item),
+            TransactionWrite::Delete(delete) => condition(&delete.options.condition),
+            TransactionWrite::Check(check) => condition(&check.options.condition),
+        };
+        match self {
+            Command::Put(put) => condition(&put.options.condition),
+            Command::Update(item) => update(item),
+            Command::Delete(delete) => condition(&delete.options.condition),
+            Command::Get(get) => projection(&get.projection),
+            Command::Page(page) => condition(&page.filter) + projection(&page.projection),
+            Command::Search(search) => projection(&search.projection),
+            Command::TransactGet(read) => read.gets.iter().map(|get| projection(&get.projection)).sum(),
+            Command::TransactOne(one) => one.writes.iter().map(write).sum(),
+            Command::Prepare(prepare) => prepare.writes.iter().map(write).sum(),
+            _ => 0,
         }
     }
 

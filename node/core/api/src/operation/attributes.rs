@@ -3,7 +3,7 @@
 use crate::error_table::ApiError;
 use stator_catalog::{KeyAttribute, KeySchema, TableDescription};
 use stator_expression::Path;
-use stator_item::json::{Entries, ErrorKind, Json, ValueError, value_from_json};
+use stator_item::json::{Entries, ErrorKind, Json, ValueError, encoded_value_from_json};
 use stator_item::size::{HASH_KEY_BYTES_MAX, ITEM_BYTES_MAX, RANGE_KEY_BYTES_MAX, item_size};
 use stator_item::value::check_name;
 use stator_item::{Item, Key, KeyPart, NameError, Value};
@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 /// Where a sort key is not: the key of another table.
 const SCHEMA_MISMATCH: &str = "The provided key element does not match the schema";
 
-/// An attribute value whose types the reader has checked.
+/// An attribute value whose types the reader has checked. A list, map or set is a [`Value::Encoded`].
 pub(super) fn value(json: &Json<'_>) -> Result<Value, ValueError> {
     // What is null passes the reader and is no value.
-    value_from_json(json).map_err(|error| match error.kind() {
+    encoded_value_from_json(json).map_err(|error| match error.kind() {
         ErrorKind::Validation => error,
         ErrorKind::Serialization => ValueError::Empty,
     })

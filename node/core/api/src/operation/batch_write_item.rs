@@ -86,9 +86,7 @@ impl BatchWriteItem {
 
     /// Refuses more writes than a batch may have.
     pub(super) fn checked(tables: Vec<TableWrites>, members: Members<'_>) -> Result<BatchWriteItem, ApiError> {
-        if tables.iter().map(|table| table.requests.len()).sum::<usize>() > REQUESTS_MAX {
-            return Err(ApiError::validation("Too many items requested for the BatchWriteItem call"));
-        }
+        check_count(tables.iter().map(|table| table.requests.len()).sum())?;
         let collection_size = members.text("ReturnItemCollectionMetrics") == Some("SIZE");
         Ok(BatchWriteItem { tables, capacity: CapacityDetail::read(members), collection_size })
     }
@@ -219,6 +217,14 @@ impl BatchWriteItem {
             _ => Ok(sorted),
         }
     }
+}
+
+/// Refuses more writes than a batch may have.
+pub(super) fn check_count(requests: usize) -> Result<(), ApiError> {
+    if requests > REQUESTS_MAX {
+        return Err(ApiError::validation("Too many items requested for the BatchWriteItem call"));
+    }
+    Ok(())
 }
 
 impl WriteRequest {

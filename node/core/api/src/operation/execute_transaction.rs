@@ -11,7 +11,7 @@ use crate::capacity::{CapacityDetail, Side};
 use crate::error_table::ApiError;
 use crate::reader::{self, Member, Members, Shape, Structure};
 use crate::render::{List, Object};
-use stator_item::row::{decode_item, item_encoding};
+use stator_item::row::{decode_item_shallow, item_encoding};
 use stator_partiql::Statement;
 use stator_partition::Refusal;
 use stator_partition::items::Got;
@@ -176,7 +176,7 @@ impl ExecuteTransaction {
 /// What the statement shows of the item, if it satisfies what the statement asks for beside its key.
 fn selected(selecting: &Selecting, got: &Got) -> Result<Option<Vec<u8>>, ApiError> {
     let Some(encoded) = &got.item else { return Ok(None) };
-    let item = decode_item(encoded).map_err(|_| ApiError::internal())?;
+    let item = decode_item_shallow(encoded).map_err(|_| ApiError::internal())?;
     if selecting.plan.filter.as_ref().is_some_and(|filter| !filter.evaluate(&item)) {
         return Ok(None);
     }

@@ -13,7 +13,7 @@ use crate::error_table::ApiError;
 use crate::reader::{Member, Members, Shape};
 use stator_catalog::{KeyAttribute, TableDescription};
 use stator_expression::{Condition, Path, Test};
-use stator_item::row::{decode_item, item_encoding};
+use stator_item::row::{decode_item_shallow, item_encoding};
 use stator_item::{Item, Key};
 use stator_partiql::{
     Access, Delete, KeyNames, Keyed, PartiqlError, Returning, Select, SelectPlan, Statement, Update, keyed,
@@ -253,7 +253,7 @@ impl Selecting {
         if !self.plan.reshapes() {
             return Ok(None);
         }
-        let item = decode_item(encoded).map_err(|_| ApiError::internal())?;
+        let item = decode_item_shallow(encoded).map_err(|_| ApiError::internal())?;
         Ok(Some(item_encoding(&self.plan.shape(&item))))
     }
 }

@@ -194,7 +194,9 @@ impl TransactWriteItems {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
         let items = members.list("TransactItems").unwrap_or_default();
-        let writes = items.iter().filter_map(Members::of).map(ItemWrite::read).collect::<Result<Vec<_>, _>>()?;
+        let mut repeated_bytes = 0;
+        let writes = items.iter().filter_map(Members::of).map(|item| ItemWrite::read(item, &mut repeated_bytes));
+        let writes = writes.collect::<Result<Vec<_>, _>>()?;
         Ok(TransactWriteItems::with(members, writes))
     }
 
@@ -273,7 +275,8 @@ pub(super) fn check_count(items: usize) -> Result<(), ApiError> {
 }
 
 impl ItemWrite {
-    fn read(members: Members<'_>) -> Result<ItemWrite, ApiError> {
+    /// `repeated_bytes` counts the repeated uses of placeholders over all items of the transaction.
+    fn read(members: Members<'_>, repeated_bytes: &mut usize) -> Result<ItemWrite, ApiError> {
         let actions = ["ConditionCheck", "Put", "Delete", "Update"];
         let mut present = actions.iter().filter_map(|name| Some((*name, members.structure(name)?)));
         let Some((name, members)) = present.next() else {
@@ -292,7 +295,7 @@ impl ItemWrite {
         if name == "Put" {
             attributes::check_item_size(&item)?;
         }
-        let placeholders = substitutes.placeholders();
+        let placeholders = substitutes.placeholders().after_repeats(*repeated_bytes);
         let action = match name {
             "ConditionCheck" => Action::Check,
             "Put" => Action::Put,
@@ -301,6 +304,7 @@ impl ItemWrite {
         };
         let condition = expressions::condition(members, Kind::Condition, &placeholders)?;
         placeholders.unused()?;
+        *repeated_bytes = placeholders.repeated_bytes();
         let old_item_on_failure = members.text("ReturnValuesOnConditionCheckFailure") == Some("ALL_OLD");
         Ok(ItemWrite { table, action, item, condition, old_item_on_failure })
     }

@@ -23,6 +23,7 @@ pub(crate) fn size(value: &Value) -> Option<u64> {
         Value::StringSet(set) => set.len(),
         Value::NumberSet(set) => set.len(),
         Value::BinarySet(set) => set.len(),
+        Value::Encoded(encoded) => encoded.count(),
         Value::Number(_) | Value::Bool(_) | Value::Null => return None,
     };
     u64::try_from(size).ok()
@@ -46,6 +47,7 @@ pub(super) fn contains(whole: &Value, part: &Value) -> bool {
         (Value::NumberSet(set), Value::Number(part)) => set.contains(part),
         (Value::BinarySet(set), Value::Binary(part)) => set.contains(part),
         (Value::List(values), part) => values.contains(part),
+        (Value::Encoded(collection), part) => collection.contains(part),
         _ => false,
     }
 }

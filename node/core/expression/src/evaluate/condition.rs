@@ -35,7 +35,7 @@ impl Test {
         match self {
             Test::Exists(path) => path.find(item).is_some(),
             Test::NotExists(path) => path.find(item).is_none(),
-            Test::HasType(path, wanted) => path.find(item).is_some_and(|value| ValueType::of(value) == *wanted),
+            Test::HasType(path, wanted) => path.find(item).is_some_and(|value| ValueType::of(&value) == *wanted),
             Test::BeginsWith(whole, start) => both(whole, start, item, begins_with),
             Test::Contains(whole, part) => both(whole, part, item, contains),
             Test::Compare(comparator, first, second) => compare(*comparator, first, second, item),
@@ -51,10 +51,11 @@ impl Test {
 impl Operand {
     fn find<'v>(&'v self, item: &'v Item) -> Option<Cow<'v, Value>> {
         match self {
-            Operand::Path(path) => path.find(item).map(Cow::Borrowed),
+            Operand::Path(path) => path.find(item),
             Operand::Value(value) => Some(Cow::Borrowed(value)),
             Operand::Size(path) => {
-                path.find(item).and_then(size).map(|size| Cow::Owned(Value::Number(Number::from_u64(size))))
+                let value = path.find(item)?;
+                size(&value).map(|size| Cow::Owned(Value::Number(Number::from_u64(size))))
             }
         }
     }

@@ -32,6 +32,8 @@ fn project_value(value: &Value, paths: &[&[Step]]) -> Option<Value> {
     if paths.iter().any(|steps| steps.is_empty()) {
         return Some(value.clone());
     }
+    let expanded = value.expanded();
+    let value = &*expanded;
     let groups = paths.chunk_by(|first, second| first.first() == second.first());
     let parts = groups.filter_map(|paths| {
         let step = paths.first()?.first()?;

@@ -6,7 +6,8 @@
 
 use crate::error::UpdateError;
 use crate::evaluate::projection::project_paths;
-use crate::plan::path::{Path, Step};
+use crate::plan::condition::ValueType;
+use crate::plan::path::{Path, Step, follow};
 use crate::plan::update::{Update, ValueStep};
 use stator_item::size::{ITEM_BYTES_MAX, value_size};
 use stator_item::value::NESTING_LEVELS_MAX;
@@ -29,11 +30,11 @@ impl Update {
             writes.push(&assignment.path, right_hand_side(&assignment.value, old)?)?;
         }
         for (path, operand) in &self.adds {
-            let value = path.find(old).map_or_else(|| Ok(operand.clone()), |value| add(value, operand))?;
+            let value = path.find(old).map_or_else(|| Ok(operand.clone()), |value| add(&value, operand))?;
             writes.push(path, Cow::Owned(value))?;
         }
         for (path, operand) in &self.deletes {
-            match path.find(old).map(|value| subtract(value, operand)).transpose()? {
+            match path.find(old).map(|value| subtract(&value, operand)).transpose()? {
                 Some(Some(value)) => writes.push(path, Cow::Owned(value))?,
                 Some(None) => removes.push(path),
                 None => check_parent(path, old)?,
@@ -100,10 +101,10 @@ fn right_hand_side<'v>(steps: &'v [ValueStep], old: &'v Item) -> Operand<'v> {
     for step in steps {
         let operand = match step {
             ValueStep::Value(value) => Ok(Cow::Borrowed(value)),
-            ValueStep::Path(path) => path.find(old).map(Cow::Borrowed).ok_or(UpdateError::AttributeMissing),
+            ValueStep::Path(path) => path.find(old).ok_or(UpdateError::AttributeMissing),
             ValueStep::IfNotExists(path) => {
                 let default = operands.pop().unwrap_or(Err(UpdateError::OperandType));
-                path.find(old).map(Cow::Borrowed).map_or(default, Ok)
+                path.find(old).map_or(default, Ok)
             }
             ValueStep::ListAppend => two_operands(&mut operands, list_append),
             ValueStep::Plus => two_operands(&mut operands, |first, second| sum(&first, &second, Number::checked_add)),
@@ -127,16 +128,17 @@ fn two_operands<'v>(
 }
 
 fn list_append(first: Cow<'_, Value>, second: Cow<'_, Value>) -> Result<Value, UpdateError> {
-    if !matches!((&*first, &*second), (Value::List(_), Value::List(_))) {
+    if ValueType::of(&first) != ValueType::List || ValueType::of(&second) != ValueType::List {
         return Err(UpdateError::OperandType);
     }
     if value_size(&first) + value_size(&second) > ITEM_BYTES_MAX {
         return Err(UpdateError::ItemTooLarge);
     }
-    match (first.into_owned(), second.into_owned()) {
+    match (first.into_owned().into_expanded(), second.into_owned().into_expanded()) {
         (Value::List(mut first), Value::List(second)) => {
             first.extend(second);
-            Ok(Value::List(first))
+            // Encoded again, because nested calls keep several results at once.
+            Ok(Value::List(first).into_encoded())
         }
         _ => Err(UpdateError::OperandType),
     }
@@ -155,7 +157,8 @@ fn sum(
 
 /// ADD to a value that is there.
 fn add(value: &Value, operand: &Value) -> Result<Value, UpdateError> {
-    Ok(match (value, operand) {
+    let (first, second) = (value.expanded(), operand.expanded());
+    Ok(match (&*first, &*second) {
         (Value::Number(_), Value::Number(_)) => return sum(value, operand, Number::checked_add),
         (Value::StringSet(set), Value::StringSet(more)) => Value::StringSet(set | more),
         (Value::NumberSet(set), Value::NumberSet(more)) => Value::NumberSet(set | more),
@@ -169,7 +172,8 @@ fn subtract(value: &Value, operand: &Value) -> Result<Option<Value>, UpdateError
     fn left<T>(set: BTreeSet<T>, value: fn(BTreeSet<T>) -> Value) -> Option<Value> {
         (!set.is_empty()).then(|| value(set))
     }
-    Ok(match (value, operand) {
+    let (first, second) = (value.expanded(), operand.expanded());
+    Ok(match (&*first, &*second) {
         (Value::StringSet(set), Value::StringSet(less)) => left(set - less, Value::StringSet),
         (Value::NumberSet(set), Value::NumberSet(less)) => left(set - less, Value::NumberSet),
         (Value::BinarySet(set), Value::BinarySet(less)) => left(set - less, Value::BinarySet),
@@ -180,35 +184,24 @@ fn subtract(value: &Value, operand: &Value) -> Result<Option<Value>, UpdateError
 /// The map or list that the path's last step goes into, which must be there and of the step's kind.
 fn check_parent(path: &Path, item: &Item) -> Result<(), UpdateError> {
     let Some((last, before)) = path.steps().split_last() else { return Ok(()) };
-    let mut place = item.get(path.name());
-    for step in before {
-        place = place.and_then(|value| inner(value, step));
-    }
-    match (place, last) {
-        (Some(Value::Map(_)), Step::Name(_)) | (Some(Value::List(_)), Step::Index(_)) => Ok(()),
+    let parent = item.get(path.name()).and_then(|value| follow(value, before));
+    match (parent.map(|parent| ValueType::of(&parent)), last) {
+        (Some(ValueType::Map), Step::Name(_)) | (Some(ValueType::List), Step::Index(_)) => Ok(()),
         _ => Err(UpdateError::InvalidPath),
     }
 }
 
-fn inner<'v>(value: &'v Value, step: &Step) -> Option<&'v Value> {
-    match (value, step) {
-        (Value::Map(map), Step::Name(name)) => map.get(name),
-        (Value::List(list), Step::Index(index)) => list.get(*index as usize),
-        _ => None,
-    }
-}
-
-/// The same as `check_parent`, to change it.
+/// The same as `check_parent`, to change it. Decodes the collections on the way, one level each.
 fn parent_mut<'i>(item: &'i mut Item, path: &Path, before: &[Step]) -> Option<&'i mut Value> {
     let mut place = item.get_mut(path.name())?;
     for step in before {
-        place = match (place, step) {
+        place = match (place.expand(), step) {
             (Value::Map(map), Step::Name(name)) => map.get_mut(name)?,
             (Value::List(list), Step::Index(index)) => list.get_mut(*index as usize)?,
             _ => return None,
         };
     }
-    Some(place)
+    Some(place.expand())
 }
 
 fn put(item: &mut Item, path: &Path, value: Value) -> Result<(), UpdateError> {

@@ -42,21 +42,17 @@ pub fn update(updates: BTreeMap<String, AttributeUpdate>) -> Result<Update, Lega
         match (action, value) {
             (Action::Put, Some(value)) => update.sets.push(Assignment::value(path, value)),
             (Action::Delete, None) => update.removes.push(path),
-            (Action::Delete, Some(value)) if is_set(&value) => update.deletes.push((path, value)),
+            (Action::Delete, Some(value)) if value.is_set() => update.deletes.push((path, value)),
             (Action::Delete, Some(value)) => return Err(LegacyError::DeleteType(value.type_name())),
-            (Action::Add, Some(value)) if is_set(&value) || matches!(value, Value::Number(_)) => {
+            (Action::Add, Some(value)) if value.is_set() || matches!(value, Value::Number(_)) => {
                 update.adds.push((path, value));
             }
-            (Action::Add, Some(list @ Value::List(_))) => update.sets.push(appended(path, list)),
+            (Action::Add, Some(list)) if list.type_name() == "L" => update.sets.push(appended(path, list)),
             (Action::Add, Some(value)) => return Err(LegacyError::AddType(value.type_name())),
             (Action::Put | Action::Add, None) => return Err(LegacyError::ActionWithoutValue),
         }
     }
     Ok(update)
-}
-
-fn is_set(value: &Value) -> bool {
-    matches!(value, Value::StringSet(_) | Value::NumberSet(_) | Value::BinarySet(_))
 }
 
 /// A list at the end of the list that is there, if one is.

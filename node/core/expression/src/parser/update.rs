@@ -122,11 +122,7 @@ impl Parser<'_, '_> {
         let path = self.path()?;
         let value = self.value()?;
         self.count_operator();
-        let fits = match &value {
-            Value::StringSet(_) | Value::NumberSet(_) | Value::BinarySet(_) => true,
-            Value::Number(_) => section == "ADD",
-            _ => false,
-        };
+        let fits = value.is_set() || (section == "ADD" && matches!(value, Value::Number(_)));
         if !fits {
             self.note(Problem::SectionOperandType { operator: section, operand_type: long_type_name(&value) });
         }
@@ -249,5 +245,6 @@ fn long_type_name(value: &Value) -> &'static str {
         Value::StringSet(_) => "STRING_SET",
         Value::NumberSet(_) => "NUMBER_SET",
         Value::BinarySet(_) => "BINARY_SET",
+        Value::Encoded(encoded) => long_type_name(&encoded.empty()),
     }
 }

@@ -140,6 +140,7 @@ impl ValueType {
             Value::StringSet(_) => ValueType::StringSet,
             Value::NumberSet(_) => ValueType::NumberSet,
             Value::BinarySet(_) => ValueType::BinarySet,
+            Value::Encoded(encoded) => ValueType::of(&encoded.empty()),
         }
     }
 }
@@ -276,7 +277,7 @@ impl Test {
         self.operands().into_iter().filter_map(Operand::value).collect()
     }
 
-    fn operands(&self) -> Vec<&Operand> {
+    pub(crate) fn operands(&self) -> Vec<&Operand> {
         match self {
             Test::Exists(_) | Test::NotExists(_) | Test::HasType(..) => Vec::new(),
             Test::BeginsWith(first, second) | Test::Contains(first, second) | Test::Compare(_, first, second) => {

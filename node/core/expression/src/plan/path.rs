@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use stator_item::{Item, Value};
+use std::borrow::Cow;
 use std::fmt;
 
 /// Most elements of a document path, its attribute's name included.
@@ -55,13 +56,26 @@ impl Path {
     }
 
     /// The value at this path, if the item has one there.
-    pub fn find<'i>(&self, item: &'i Item) -> Option<&'i Value> {
-        self.steps.iter().try_fold(item.get(&self.name)?, |value, step| match (value, step) {
-            (Value::Map(map), Step::Name(name)) => map.get(name),
-            (Value::List(list), Step::Index(index)) => list.get(*index as usize),
-            _ => None,
-        })
+    pub fn find<'i>(&self, item: &'i Item) -> Option<Cow<'i, Value>> {
+        follow(item.get(&self.name)?, &self.steps)
     }
+}
+
+/// The value that `steps` lead to inside `value`. Of an encoded collection, only that value is decoded.
+pub(crate) fn follow<'v>(value: &'v Value, steps: &[Step]) -> Option<Cow<'v, Value>> {
+    let Some((step, rest)) = steps.split_first() else { return Some(Cow::Borrowed(value)) };
+    let inner = match (value, step) {
+        (Value::Map(map), Step::Name(name)) => return follow(map.get(name)?, rest),
+        (Value::List(list), Step::Index(index)) => return follow(list.get(*index as usize)?, rest),
+        (Value::Encoded(map), Step::Name(name)) => map.attribute(name)?,
+        (Value::Encoded(list), Step::Index(index)) => list.element(*index as usize)?,
+        _ => return None,
+    };
+    if rest.is_empty() {
+        return Some(Cow::Owned(inner));
+    }
+    let found = follow(&inner, rest)?.into_owned();
+    Some(Cow::Owned(found))
 }
 
 impl TryFrom<(String, Vec<Step>)> for Path {

@@ -8,15 +8,24 @@ use base64::engine::general_purpose::STANDARD;
 use base64::{DecodeError, Engine};
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::convert::identity;
 
 /// An attribute value. Members that are no data type are ignored, members that are null count as absent.
 pub fn value_from_json(json: &Json<'_>) -> Result<Value, ValueError> {
-    read_value(json, NESTING_LEVELS_MAX)
+    read_value(json, NESTING_LEVELS_MAX, identity)
 }
+
+/// Like [`value_from_json`], but a list, map or set is a [`Value::Encoded`]. The whole tree is never in memory.
+pub fn encoded_value_from_json(json: &Json<'_>) -> Result<Value, ValueError> {
+    read_value(json, NESTING_LEVELS_MAX, Value::into_encoded)
+}
+
+/// Applied to every value as soon as it is read, innermost first.
+type Finish = fn(Value) -> Value;
 
 /// An item: attribute names to attribute values.
 pub fn item_from_json(json: &Entries<'_>) -> Result<Item, ValueError> {
-    read_item(json, NESTING_LEVELS_MAX)
+    read_item(json, NESTING_LEVELS_MAX, identity)
 }
 
 /// A blob: the bytes of a base64 string.
@@ -29,16 +38,16 @@ pub fn binary_from_json(json: &Json<'_>) -> Result<Bytes, ValueError> {
     }
 }
 
-fn read_item(json: &Entries<'_>, levels_left: usize) -> Result<Item, ValueError> {
+fn read_item(json: &Entries<'_>, levels_left: usize, finish: Finish) -> Result<Item, ValueError> {
     let entry = |(name, value): (&str, &Json<'_>)| {
         check_name(name)?;
-        Ok((name.to_owned(), read_value(value, levels_left)?))
+        Ok((name.to_owned(), read_value(value, levels_left, finish)?))
     };
     json.iter().map(entry).collect()
 }
 
 /// A value that may have `levels_left` values inside of one another, itself counted.
-fn read_value(json: &Json<'_>, levels_left: usize) -> Result<Value, ValueError> {
+fn read_value(json: &Json<'_>, levels_left: usize, finish: Finish) -> Result<Value, ValueError> {
     let levels_inside = levels_left.checked_sub(1).ok_or(ValueError::NestedTooDeep)?;
     let members = match json {
         Json::Object(members) => members,
@@ -56,8 +65,8 @@ fn read_value(json: &Json<'_>, levels_left: usize) -> Result<Value, ValueError> 
             "BOOL" => Value::Bool(boolean(member)?),
             "NULL" if boolean(member)? => Value::Null,
             "NULL" => return Err(ValueError::NullNotTrue),
-            "L" => Value::List(read_list(array(member)?, levels_inside)?),
-            "M" => Value::Map(read_item(object(member)?, levels_inside)?),
+            "L" => Value::List(read_list(array(member)?, levels_inside, finish)?),
+            "M" => Value::Map(read_item(object(member)?, levels_inside, finish)?),
             "SS" => Value::StringSet(read_string_set(array(member)?)?),
             "NS" => Value::NumberSet(read_number_set(array(member)?)?),
             "BS" => Value::BinarySet(read_binary_set(array(member)?)?),
@@ -67,11 +76,11 @@ fn read_value(json: &Json<'_>, levels_left: usize) -> Result<Value, ValueError> 
             return Err(ValueError::MoreThanOneType);
         }
     }
-    value.ok_or(ValueError::Empty)
+    value.map(finish).ok_or(ValueError::Empty)
 }
 
-fn read_list(elements: &[Json<'_>], levels_left: usize) -> Result<Vec<Value>, ValueError> {
-    elements.iter().map(|element| read_value(element, levels_left)).collect()
+fn read_list(elements: &[Json<'_>], levels_left: usize, finish: Finish) -> Result<Vec<Value>, ValueError> {
+    elements.iter().map(|element| read_value(element, levels_left, finish)).collect()
 }
 
 fn read_number(text: &str) -> Result<Number, ValueError> {

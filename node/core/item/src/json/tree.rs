@@ -168,8 +168,12 @@ impl<'de> Visitor<'de> for JsonVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Json<'de>, A::Error> {
-        let mut elements = Vec::new();
+        let mut elements: Vec<Json<'de>> = Vec::new();
         while let Some(element) = access.next_element()? {
+            // Room for four, the default, would double the tree of deeply nested lists.
+            if elements.is_empty() {
+                elements.reserve_exact(1);
+            }
             elements.push(element);
         }
         Ok(Json::Array(elements))

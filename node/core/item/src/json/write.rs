@@ -33,6 +33,7 @@ pub fn write_value_json(value: &Value, out: &mut Vec<u8>) {
         Value::StringSet(set) => write_array(SS, set, out, |text, out| write_text(text.as_str().into(), out)),
         Value::NumberSet(set) => write_array(NS, set, out, write_number),
         Value::BinarySet(set) => write_array(BS, set, out, |bytes, out| write_base64(bytes, out)),
+        Value::Encoded(encoded) => write_value_json(&encoded.expand(), out),
     }
 }
 

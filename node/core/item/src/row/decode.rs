@@ -27,13 +27,6 @@ pub fn get_binary<'i>(encoded_item: &'i [u8], name: &str) -> Result<Option<&'i [
     })
 }
 
-/// The value of an encoding that has nothing behind it.
-pub(super) fn decode_value(encoded_value: &[u8]) -> Result<Value, RowError> {
-    let mut reader = Reader::over(encoded_value);
-    let value = build_value(reader.value()?, DECODED_LEVELS_MAX)?;
-    if reader.is_at_end() { Ok(value) } else { Err(RowError::Damaged(Damage::LongValue)) }
-}
-
 fn build_item(mut attributes: Attributes<'_>, levels_left: usize) -> Result<Item, RowError> {
     let mut item = Item::new();
     while let Some((name, reader)) = attributes.next()? {
@@ -42,7 +35,7 @@ fn build_item(mut attributes: Attributes<'_>, levels_left: usize) -> Result<Item
     Ok(item)
 }
 
-fn build_value(view: View<'_>, levels_left: usize) -> Result<Value, RowError> {
+pub(super) fn build_value(view: View<'_>, levels_left: usize) -> Result<Value, RowError> {
     Ok(match view {
         View::Null => Value::Null,
         View::Bool(value) => Value::Bool(value),

@@ -48,6 +48,7 @@ pub(super) fn write_value(value: &Value, out: &mut Vec<u8>) {
             write_varint(set.len(), out);
             set.iter().for_each(|bytes| write_bytes(bytes, out));
         }),
+        Value::Encoded(encoded) => out.extend_from_slice(encoded.body()),
     }
 }
 
@@ -65,6 +66,7 @@ fn tag_of(value: &Value) -> u8 {
         Value::StringSet(_) => tag::STRING_SET,
         Value::NumberSet(_) => tag::NUMBER_SET,
         Value::BinarySet(_) => tag::BINARY_SET,
+        Value::Encoded(encoded) => encoded.tag(),
     }
 }
 

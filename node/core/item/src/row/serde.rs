@@ -2,7 +2,7 @@
 //!
 //! A derived decoder would recurse as deep as hostile bytes nest; the one of rows follows only so many levels.
 
-use super::{decode::decode_value, encode::write_value};
+use super::{encode::write_value, encoded::decode_value_shallow};
 use crate::value::Value;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
@@ -31,7 +31,7 @@ impl de::Visitor<'_> for Encoded {
     }
 
     fn visit_bytes<E: de::Error>(self, encoded: &[u8]) -> Result<Value, E> {
-        decode_value(encoded).map_err(E::custom)
+        decode_value_shallow(encoded).map_err(E::custom)
     }
 }
 

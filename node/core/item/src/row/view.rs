@@ -133,8 +133,15 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// The next value, and its whole encoding.
+    pub(super) fn value_with_bytes(&mut self) -> Result<(View<'a>, &'a [u8]), RowError> {
+        let before = self.rest;
+        let view = self.value()?;
+        Ok((view, before.split_at(before.len() - self.rest.len()).0))
+    }
+
     /// Goes behind a value without looking into it.
-    fn skip_value(&mut self) -> Result<(), RowError> {
+    pub(super) fn skip_value(&mut self) -> Result<(), RowError> {
         match self.byte()? {
             tag::NULL | tag::FALSE | tag::TRUE => Ok(()),
             tag::NUMBER => self.number().map(|_| ()),

@@ -84,7 +84,7 @@ impl SelectPlan {
     /// The columns of an item that has the attributes of the projection. What it lacks is left out.
     pub fn shape(&self, item: &Item) -> Item {
         let columns = self.columns.iter().flatten();
-        columns.filter_map(|column| Some((column.name.clone(), column.path.find(item)?.clone()))).collect()
+        columns.filter_map(|column| Some((column.name.clone(), column.path.find(item)?.into_owned()))).collect()
     }
 }
 

@@ -88,7 +88,7 @@ impl Parser<'_> {
             () if self.eat_symbol("(") => self.elements_until(")")?,
             () if self.eat_symbol("[") => self.elements_until("]")?,
             () if self.eat_symbol("<<") => self.elements_until(">>")?,
-            () if self.at_symbol("?") => match self.value()? {
+            () if self.at_symbol("?") => match self.value()?.into_expanded() {
                 Value::List(values) => values,
                 // Told later, as there are too few parameters.
                 _ if self.parameters_lack => vec![Value::Null],

@@ -32,7 +32,7 @@ impl Parser<'_> {
                 Ok(Value::String(token.unquoted().into_owned()))
             }
             TokenKind::Number => Ok(Value::Number(self.number()?)),
-            TokenKind::Symbol => self.composite(token.text, levels_inside),
+            TokenKind::Symbol => self.composite(token.text, levels_inside).map(Value::into_encoded),
             TokenKind::Keyword(keyword) => {
                 let value = match keyword {
                     Keyword::True => Value::Bool(true),

@@ -28,7 +28,7 @@ impl Parser<'_> {
             return Ok(Insert { table, item: self.map(NESTING_LEVELS_MAX)? });
         }
         let token = self.peek();
-        match self.value()? {
+        match self.value()?.into_expanded() {
             Value::Map(item) => Ok(Insert { table, item }),
             // Told later, as there are too few parameters.
             _ if self.parameters_lack => Ok(Insert { table, item: stator_item::Item::new() }),
@@ -123,8 +123,7 @@ impl Parser<'_> {
         let set = self.value()?;
         self.expect_symbol(")")?;
         match set {
-            Value::StringSet(_) | Value::NumberSet(_) | Value::BinarySet(_) => Ok((path, set)),
-            _ if self.parameters_lack => Ok((path, set)),
+            _ if set.is_set() || self.parameters_lack => Ok((path, set)),
             other => {
                 let operand_type = other.type_name();
                 Err(stator_expression::Problem::OperandType { operator: function, operand_type }.into())

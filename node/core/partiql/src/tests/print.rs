@@ -153,6 +153,7 @@ pub fn value(it: &Value) -> String {
         }
         Value::StringSet(set) => format!("<<{}>>", all(set, quoted)),
         Value::NumberSet(set) => format!("<<{}>>", all(set, |number| number.to_string())),
+        Value::Encoded(encoded) => value(&encoded.expand()),
         Value::Binary(_) | Value::BinarySet(_) => unreachable!("binaries are parameters"),
     }
 }

@@ -103,7 +103,7 @@ fn entry_of_image(
     image: Option<&Bytes>,
 ) -> Result<Option<Entry>, ReadError> {
     let Some(encoded) = image else { return Ok(None) };
-    entry(table, index, &row::decode_item(encoded)?, encoded)
+    entry(table, index, &row::decode_item_shallow(encoded)?, encoded)
 }
 
 /// What a change record changes in an index: first what goes, then what comes.
@@ -154,7 +154,7 @@ pub(crate) fn row_of_item(
 ) -> Result<BackfillEntry, ReadError> {
     let row = row::split_row(stored)?;
     let encoded = Bytes::copy_from_slice(row.encoded_item);
-    let item = row::decode_item(&encoded)?;
+    let item = row::decode_item_shallow(&encoded)?;
     Ok(match entry(table, index, &item, &encoded)? {
         Some(entry) => BackfillEntry::Entry(put(sequence, &row.header, entry)),
         None if has_all(index, &item) => BackfillEntry::Unfit,

@@ -13,6 +13,7 @@ use crate::{
 use stator_catalog::TableDescription;
 use stator_expression::Update;
 use stator_item::{Item, Key, KeyPart, size::ITEM_BYTES_MAX};
+use std::borrow::Cow;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Change<'a> {
@@ -67,7 +68,7 @@ fn put_image(put: &Put, table: &TableDescription) -> Result<Image, WriteError> {
         return Err(Refusal::Invalid("Item size has exceeded the maximum allowed size".to_owned()).into());
     }
     if !table.local_indexes.is_empty() || !table.global_indexes.is_empty() {
-        local_indexes::check_keys(table, image.tree()?, Writer::Put)?;
+        local_indexes::check_keys(table, &*image.tree()?, Writer::Put)?;
     }
     Ok(image)
 }
@@ -77,19 +78,15 @@ fn updated_image(
     table: &TableDescription,
     old: Option<&Image>,
 ) -> Result<Option<Image>, WriteError> {
-    let made;
     let before = match old {
         Some(image) => image.tree()?,
-        None => {
-            made = key_item(table, &update.key);
-            &made
-        }
+        None => Cow::Owned(key_item(table, &update.key)),
     };
     let after = match &update.update {
         // Where there is no item, none of its paths is missed either.
         Some(update) if old.is_none() && only_takes_away(update) => return Ok(None),
-        Some(update) => update.apply(before).map_err(|error| Refusal::Invalid(error.to_string()))?.item,
-        None => before.clone(),
+        Some(update) => update.apply(&before).map_err(|error| Refusal::Invalid(error.to_string()))?.item,
+        None => before.into_owned(),
     };
     check_primary_key(table, &update.key, &after)?;
     local_indexes::check_keys(table, &after, Writer::Update)?;

@@ -86,5 +86,5 @@ pub(crate) fn got_item(get: &Get, encoded: Bytes, item_bytes: usize) -> Result<G
 }
 
 pub(crate) fn projected(projection: &Projection, encoded: &[u8]) -> Result<Bytes, ReadError> {
-    Ok(row::item_encoding(&projection.project(&row::decode_item(encoded)?)).into())
+    Ok(row::item_encoding(&projection.project(&row::decode_item_shallow(encoded)?)).into())
 }

@@ -3,7 +3,12 @@
 use crate::rows::ReadError;
 use bytes::Bytes;
 use stator_item::{Item, RowHeader, row, size};
-use std::cell::OnceCell;
+use std::{borrow::Cow, cell::OnceCell};
+
+/// A tree with more attributes is not cached, because a transaction keeps the images of all its items.
+const CACHED_ATTRIBUTES_MAX: usize = 2048;
+/// The same for the encoded size of an updated item, whose tree has the collections that the update decoded.
+const CACHED_UPDATE_BYTES_MAX: usize = 8 << 10;
 
 pub(crate) struct Image {
     encoded: Bytes,
@@ -25,8 +30,9 @@ impl Image {
     }
 
     pub fn of_item(item: Item) -> Image {
-        let encoded = row::item_encoding(&item).into();
-        Image { encoded, size: size::item_size(&item), tree: OnceCell::from(item) }
+        let (encoded, size) = (Bytes::from(row::item_encoding(&item)), size::item_size(&item));
+        let tree = if encoded.len() <= CACHED_UPDATE_BYTES_MAX { OnceCell::from(item) } else { OnceCell::new() };
+        Image { encoded, size, tree }
     }
 
     pub fn encoded(&self) -> &Bytes {
@@ -38,11 +44,15 @@ impl Image {
         self.size
     }
 
-    pub fn tree(&self) -> Result<&Item, ReadError> {
+    /// The item's attributes. Lists, maps and sets may still be encoded.
+    pub fn tree(&self) -> Result<Cow<'_, Item>, ReadError> {
         if let Some(tree) = self.tree.get() {
-            return Ok(tree);
+            return Ok(Cow::Borrowed(tree));
         }
-        let tree = row::decode_item(&self.encoded)?;
-        Ok(self.tree.get_or_init(|| tree))
+        let tree = row::decode_item_shallow(&self.encoded)?;
+        if tree.len() > CACHED_ATTRIBUTES_MAX {
+            return Ok(Cow::Owned(tree));
+        }
+        Ok(Cow::Borrowed(self.tree.get_or_init(|| tree)))
     }
 }

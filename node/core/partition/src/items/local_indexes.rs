@@ -84,7 +84,8 @@ fn entry(
     item_key: &Key,
     image: &Image,
 ) -> Result<Option<IndexEntry>, ReadError> {
-    let item = image.tree()?;
+    let tree = image.tree()?;
+    let item = &*tree;
     let Some(index_range) = item.get(&index.range.name).and_then(KeyPart::from_value) else { return Ok(None) };
     let Some(base_range) = &item_key.range else {
         return Err(ReadError::damaged("table description", "it has a local index but no range key"));

@@ -139,7 +139,7 @@ impl Reader<'_> {
 
     fn answer(&mut self, encoded: &[u8]) -> Result<(), ReadError> {
         if let Some(filter) = &self.page.filter
-            && !filter.evaluate(&row::decode_item(encoded)?)
+            && !filter.evaluate(&row::decode_item_shallow(encoded)?)
         {
             return Ok(());
         }

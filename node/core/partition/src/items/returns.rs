@@ -17,7 +17,7 @@ pub(super) fn attributes(
     };
     let part = |image: Option<&Image>, part: &dyn Fn(&Item) -> Option<Item>| -> Result<Option<Bytes>, ReadError> {
         let Some(image) = image else { return Ok(None) };
-        let shown = part(image.tree()?).filter(|shown| !shown.is_empty());
+        let shown = part(&*image.tree()?).filter(|shown| !shown.is_empty());
         Ok(shown.map(|shown| row::item_encoding(&shown).into()))
     };
     match change.options().returns {

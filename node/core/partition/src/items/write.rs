@@ -159,7 +159,7 @@ fn check_condition(change: &Change<'_>, old: Option<&Image>) -> Result<(), Write
     let options = change.options();
     let Some(condition) = &options.condition else { return Ok(()) };
     let holds = match old {
-        Some(image) => condition.evaluate(image.tree()?),
+        Some(image) => condition.evaluate(&*image.tree()?),
         None => condition.evaluate(&Item::new()),
     };
     if holds {
@@ -297,7 +297,7 @@ fn tell_global_writes(
 ) -> Result<(), ReadError> {
     for index in table.global_indexes.iter().filter(|index| index.is_fed()) {
         let entry = |image: Option<&Image>| -> Result<Option<Entry>, ReadError> {
-            let entry = image.map(|image| entry(table, index, image.tree()?, image.encoded())).transpose()?;
+            let entry = image.map(|image| entry(table, index, &*image.tree()?, image.encoded())).transpose()?;
             Ok(entry.flatten())
         };
         let (old, new) = (entry(old)?, entry(new)?);

@@ -113,7 +113,7 @@ impl Stretch<'_> {
 
     fn passes(&self, encoded: &[u8]) -> Result<bool, ReadError> {
         match &self.search.filter {
-            Some(filter) => Ok(filter.evaluate(&row::decode_item(encoded)?)),
+            Some(filter) => Ok(filter.evaluate(&row::decode_item_shallow(encoded)?)),
             None => Ok(true),
         }
     }
@@ -136,7 +136,7 @@ impl Stretch<'_> {
 
 /// What of an entry is answered: the vector only where it is named.
 fn answered(entry: &[u8], schema: &VectorSchema, projection: Option<&Projection>) -> Result<Bytes, ReadError> {
-    let mut item = row::decode_item(entry)?;
+    let mut item = row::decode_item_shallow(entry)?;
     let vector = item.remove(&schema.attribute);
     if let Some(projection) = projection {
         if projection.attribute_names().contains(schema.attribute.as_str()) {

@@ -15,7 +15,8 @@ const DIMENSION_BYTES: usize = size_of::<f32>();
 
 /// The item's vector as an entry has it; `None`: it has none that fits the index.
 pub(crate) fn encode(schema: &VectorSchema, item: &Item) -> Option<Value> {
-    let Some(Value::List(values)) = item.get(&schema.attribute) else { return None };
+    let value = item.get(&schema.attribute)?.expanded();
+    let Value::List(values) = &*value else { return None };
     if values.len() != schema.dimensions {
         return None;
     }
@@ -41,7 +42,8 @@ pub(crate) fn check(index_name: &str, schema: &VectorSchema, item: &Item) -> Res
     let refusal = |text: String| {
         Err(Refusal::Invalid(format!("One or more parameter values were invalid: {text}. IndexName: {index_name}")))
     };
-    let Value::List(values) = value else {
+    let value = value.expanded();
+    let Value::List(values) = &*value else {
         return refusal(format!("Invalid type for parameter {attribute}, Expected: L, Actual: {}", value.type_name()));
     };
     if let Some((place, wrong)) = values.iter().enumerate().find(|(_, value)| !matches!(value, Value::Number(_))) {

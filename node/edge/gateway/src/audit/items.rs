@@ -114,7 +114,7 @@ fn item(handler: &OperationHandler<'_>, table: TableId, action: &str, key: &Key,
     let parts = [(&table.key.hash, &key.hash)].into_iter().chain(table.key.range.iter().zip(&key.range));
     let key: Map<String, Value> = parts.map(|(attribute, part)| (attribute.name.clone(), plain(part))).collect();
     let mut told = json!({ "tableName": table.name, "operation": action, "key": key });
-    if let Some(put) = put.and_then(|put| row::decode_item(put).ok()) {
+    if let Some(put) = put.and_then(|put| row::decode_item_shallow(put).ok()) {
         let mut bytes = 0;
         let names = put.keys().map(|name| name.to_string()).take_while(|name| {
             bytes += name.len();

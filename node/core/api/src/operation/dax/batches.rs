@@ -4,7 +4,7 @@ use super::reply::Reply;
 use super::{References, settings};
 use crate::error_table::ApiError;
 use crate::operation::batch_get_item::TableKeys;
-use crate::operation::batch_write_item::{TableWrites, WriteRequest};
+use crate::operation::batch_write_item::{self, TableWrites, WriteRequest};
 use crate::operation::{BatchGetItem, BatchWriteItem, ReadConsistency, TableReference, Tables, attributes};
 use stator_dax::Options;
 use stator_partition::Refusal;
@@ -85,6 +85,8 @@ pub fn batch_write(
 ) -> Result<BatchWriteItem, ApiError> {
     refuse_empty(asked.is_empty() || asked.iter().any(|asked| asked.writes.is_empty()))?;
     let mut tables = Vec::new();
+    // Checked first, because every item gets a copy of the names in its attribute list.
+    batch_write_item::check_count(asked.iter().map(|table| table.writes.len()).sum())?;
     for stator_dax::TableWrites { table, writes } in asked {
         let mut requests = Vec::new();
         for (key, values) in writes {

@@ -7,7 +7,7 @@ use crate::operation::Tables;
 use stator_catalog::{KeySchema, TableDescription};
 use stator_dax::{Head, write_bytes, write_float, write_head, write_key, write_text, write_value};
 use stator_expression::Projection;
-use stator_item::row::decode_item;
+use stator_item::row::decode_item_shallow;
 use stator_item::{Item, Key, KeyPart, Value};
 use std::collections::BTreeSet;
 
@@ -164,9 +164,8 @@ impl<'l> Reply<'l> {
     pub(super) fn projected(&mut self, encoded: &[u8], projection: &Projection) -> Result<(), ApiError> {
         let item = read(encoded)?;
         let paths = projection.paths().iter().enumerate();
-        let found: Vec<(usize, &Value)> = paths.filter_map(|(place, path)| Some((place, path.find(&item)?))).collect();
-        let length = found.len();
-        write_numbered(found, length, &mut self.out);
+        let found: Vec<_> = paths.filter_map(|(place, path)| Some((place, path.find(&item)?))).collect();
+        write_numbered(found.iter().map(|(place, value)| (*place, &**value)), found.len(), &mut self.out);
         Ok(())
     }
 
@@ -286,7 +285,7 @@ impl<'l> Reply<'l> {
 }
 
 fn read(encoded: &[u8]) -> Result<Item, ApiError> {
-    decode_item(encoded).map_err(|error| ApiError::Internal(format!("An item could not be read: {error}")))
+    decode_item_shallow(encoded).map_err(|error| ApiError::Internal(format!("An item could not be read: {error}")))
 }
 
 fn write_numbered<'v>(values: impl IntoIterator<Item = (usize, &'v Value)>, length: usize, out: &mut Vec<u8>) {

@@ -5,7 +5,7 @@ use super::{References, settings};
 use crate::capacity::Side;
 use crate::error_table::ApiError;
 use crate::operation::transact_get_items::ItemGet;
-use crate::operation::transact_write_items::{Action, ItemWrite, Outcome};
+use crate::operation::transact_write_items::{Action, ItemWrite, Outcome, check_count};
 use crate::operation::{TableReference, Tables, TransactGetItems, TransactWriteItems, attributes};
 use stator_dax::{Options, TransactionAction, TransactionGet, TransactionWrite};
 use stator_item::{Item, row::item_encoding};
@@ -57,6 +57,8 @@ pub fn transact_write(
     options: &Options,
     references: &References,
 ) -> Result<TransactWriteItems, ApiError> {
+    // Checked first, because every item gets a copy of the names in its attribute list.
+    check_count(asked.len())?;
     let mut writes = Vec::new();
     for TransactionWrite { table, key, action, condition, old_item_on_failure } in asked {
         let (action, item) = match action {
