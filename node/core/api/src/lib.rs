@@ -13,6 +13,7 @@ mod collection_metrics;
 pub mod date_time;
 pub mod error_table;
 pub mod fuzz;
+pub mod memory;
 pub mod operation;
 pub mod reader;
 mod render;

@@ -97,12 +97,19 @@ impl ForwardHandler {
 impl Handler for ForwardHandler {
     fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let (host, replies) = (self.host.clone(), self.replies.clone());
-        let room = self.room.clone().try_acquire_many_owned(u32::try_from(body.len()).unwrap_or(u32::MAX));
+        let free = self.room.clone();
+        let reserve = move |bytes: usize| free.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
+        let room = reserve(body.len());
         Box::pin(async move {
             let forwarded = decode(&body, &host.parts.environment).map_err(|error| error.to_string())?;
             let request = forwarded.request;
+            // Capped, so that a valid command does not need an idle node.
+            let plan_bytes_max = (host.settings.forwarded_bytes_max / 2).saturating_sub(body.len());
+            let plan_room = reserve(request.command.expression_bytes().min(plan_bytes_max));
             let outcome = match host.replica(forwarded.partition) {
-                Some(_) if room.is_err() && !request.command.ends_transaction() => Err(Refusal::Overloaded),
+                Some(_) if (room.is_err() || plan_room.is_err()) && !request.command.ends_transaction() => {
+                    Err(Refusal::Overloaded)
+                }
                 Some(replica) if request.command.is_write() => host.submit(&replica, request).await,
                 Some(replica) => return Ok(replies.read(&host, &replica, request).await),
                 None => Err(Refusal::NotLeader { leader: None }),

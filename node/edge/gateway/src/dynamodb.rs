@@ -6,6 +6,7 @@ use crate::{
     json,
     reply::{self, JSON_1_0},
     reply_body::ReplyBody,
+    request_memory::RequestMemory,
     service::{Call, Refusal, Service, is_json, target},
 };
 use bytes::Bytes;
@@ -77,6 +78,8 @@ impl Gateway {
     ) -> Result<Response<ReplyBody>, ApiError> {
         let operation = operation.ok_or(ApiError::UnknownOperation)?;
         let body = &call.admitted()?.body.bytes;
+        let mut memory = RequestMemory::new(self);
+        memory.reserve(stator_api::memory::of_json(body)).await?;
         // SDKs of functions send the trace of the call that they run in.
         let trace = call.head.headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok());
         let mut handler = OperationHandler {

@@ -100,6 +100,8 @@ pub struct Gateway {
     pub(crate) strangers: Arc<Strangers>,
     pub(crate) requests: Arc<Budget>,
     pub(crate) bodies: Arc<Budget>,
+    /// Held by the one request that runs beyond `bodies`. Fair, so requests get it in order of arrival.
+    pub(crate) overdraft: tokio::sync::Mutex<()>,
     pub(crate) waiters: Arc<Budget>,
     pub(crate) replies: Arc<ReplyPool>,
     pub(crate) slow_readers: Arc<SlowReaders>,
@@ -131,6 +133,7 @@ impl Gateway {
             strangers: Strangers::new(&settings, metrics.connections.clone()),
             requests: Budget::new(settings.requests_max),
             bodies: Budget::new(settings.bodies_bytes_max),
+            overdraft: tokio::sync::Mutex::new(()),
             waiters: Budget::new(settings.waiters_max),
             slow_readers: SlowReaders::new(replies.clone(), settings.body_wait_max, metrics.slow_readers.clone()),
             replies,

@@ -35,6 +35,7 @@ mod reply;
 mod reply_body;
 mod reply_memory;
 mod request_id;
+mod request_memory;
 mod resource_policies;
 mod scaling;
 mod serve;

@@ -59,6 +59,7 @@ pub(crate) struct Metrics {
     pub requests_in_flight: Gauge,
     pub waiters: Gauge,
     pub shed_requests: Counter,
+    pub requests_over_budget: Counter,
     pub reply_bytes: Gauge,
     pub slow_readers: Counter,
     pub panics: Counter,
@@ -97,6 +98,8 @@ impl Metrics {
             requests_in_flight: registry.metric("requests_in_flight", "Requests that are being worked on"),
             waiters: registry.metric("stream_waiters", "Requests that wait for records of streams"),
             shed_requests: registry.metric("shed_requests", "Requests throttled because too much was under way"),
+            requests_over_budget: registry
+                .metric("requests_over_budget", "Requests that ran one at a time for lack of memory"),
             reply_bytes: registry.metric("reply_bytes", "Memory reserved for replies that are being built or sent"),
             slow_readers: registry.metric("slow_readers", "Connections closed because a reply was not read"),
             panics: registry.metric("panics", "Requests answered with 500 because of a mistake in the program"),

@@ -38,7 +38,8 @@ pub struct Settings {
     pub attribute_lists_max: u64,
     /// Most bytes that all attribute lists may take in the cluster. Default 64 MiB.
     pub attribute_lists_bytes_max: u64,
-    /// Most bytes of request bodies in memory at once, all requests together; further ones are throttled. Default 256 MiB.
+    /// Most bytes of request bodies and their parsed forms, all requests together. Further bodies are throttled, and
+    /// further requests are parsed and executed one at a time. Default 256 MiB.
     pub bodies_bytes_max: usize,
     /// Most bytes of replies that are being built or sent, all requests together. Further reads wait, and are throttled
     /// after `request_time_max`. Default 256 MiB.

@@ -1,7 +1,8 @@
 //! Requests of the accelerator's clients: reads them, has the operation carried out, writes the reply.
 
 use crate::{
-    authorization::Rights, dynamodb::OperationHandler, gateway::Gateway, request_id::RequestId, service::Call,
+    authorization::Rights, dynamodb::OperationHandler, gateway::Gateway, request_id::RequestId,
+    request_memory::RequestMemory, service::Call,
 };
 use bytes::Bytes;
 use stator_api::{
@@ -93,6 +94,8 @@ impl Asked {
     ) -> Result<Vec<u8>, ApiError> {
         call.admitted()?;
         let method = self.method.ok_or(ApiError::UnknownOperation)?;
+        let mut memory = RequestMemory::new(gateway);
+        memory.reserve(stator_api::memory::of_dax(arguments)).await?;
         let request = dax::read(method, arguments)?;
         let mut handler = OperationHandler {
             operation: operation(method).unwrap_or(Operation::DescribeTable),
@@ -111,6 +114,7 @@ impl Asked {
             ApiError::Internal(_) => ApiError::unavailable(),
             error => error,
         })?;
+        memory.reserve(attribute_names_bytes(&request, &references) * stator_api::memory::COPIES).await?;
         if let Request::TransactWriteItems(writes, _) = &request {
             schemas.extend(writes.iter().filter_map(|write| references.schema(&write.table).cloned()));
         }
@@ -150,6 +154,17 @@ fn is_write(operation: Operation) -> bool {
             | Operation::TransactWriteItems
             | Operation::UpdateItem
     )
+}
+
+/// The most bytes of names that the items of the request take from their attribute lists.
+fn attribute_names_bytes(request: &Request, references: &References) -> usize {
+    let items = match request {
+        Request::BatchWriteItem(tables, _) => tables.iter().map(|table| table.writes.len()).sum::<usize>(),
+        Request::TransactWriteItems(writes, _) => writes.len(),
+        _ => 1,
+    };
+    let lists = references.lists.values().map(|names| names.iter().map(|name| name.len()).sum::<usize>());
+    items * lists.max().unwrap_or(0)
 }
 
 /// The tables and attribute lists that the request names.

@@ -142,3 +142,30 @@ async fn what_is_too_much_at_once_is_throttled() {
     assert_eq!(soon(first).await.expect("no panic").status, StatusCode::OK);
     client.ok("ListTables", json!({})).await;
 }
+
+#[tokio::test]
+async fn a_request_that_needs_more_than_the_budget_runs_alone_while_small_ones_are_served() {
+    let edge = Edge::start(Settings { bodies_bytes_max: 100_000, ..open() }).await;
+    let mut client = Client::connect(&edge).await;
+    client.create_table().await;
+    let list = vec![json!({"SS": [""]}); 1_000];
+    let put = json!({"TableName": "music", "Item": {"artist": {"S": "a"}, "song": {"S": "b"}, "list": {"L": list}}});
+    edge.world.weather.send_replace(Weather::Wait);
+    let mut puts = Vec::new();
+    for _ in 0..2 {
+        let (mut client, put) = (Client::connect(&edge).await, put.clone());
+        puts.push(tokio::spawn(async move { client.call("PutItem", put).await }));
+    }
+    while !client.get("/metrics").await.text().contains("requests_in_flight 2") {
+        tokio::task::yield_now().await;
+    }
+    while !client.get("/metrics").await.text().contains("requests_over_budget_total 1") {
+        tokio::task::yield_now().await;
+    }
+    client.ok("DescribeLimits", json!({})).await;
+    edge.world.weather.send_replace(Weather::Fair);
+    for put in puts {
+        assert_eq!(soon(put).await.expect("no panic").status, StatusCode::OK);
+    }
+    assert!(client.get("/metrics").await.text().contains("requests_over_budget_total 2"));
+}
