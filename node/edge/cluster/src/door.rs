@@ -30,6 +30,7 @@ pub trait Door: Send + Sync + 'static {
 
     /// Sends a command to the partition of the token and waits for its reply. After routing errors it tries again until the deadline, with
     /// the same command id. So a write has its effect once or, after `DeadlinePassed`, at most once.
+    /// After `NotLeader` it had no effect: no replica accepted it before the deadline.
     fn submit(
         &self,
         table: TableId,

@@ -56,11 +56,16 @@ pub(crate) struct Attempts {
 impl Attempts {
     /// The refusal as the caller gets it. After `NoSuchTable` callers take a write for one without effect, and may repeat it on a new table
     /// of that name. So if an earlier attempt may have had its effect, the caller gets another refusal.
+    ///
+    /// A client's write that found no leader until its deadline ends with `NotLeader`, because its outcome is known.
     fn told(&self, command: &Command, refusal: Refusal) -> Refusal {
         let commits = matches!(command, Command::Decide(decide) if decide.verdict != Verdict::Abort);
-        let is_open =
-            self.latest == Attempt::Repeated && (commits || command.capacity_kind() == Some(CapacityKind::Write));
+        let writes = command.capacity_kind() == Some(CapacityKind::Write);
+        let is_open = self.latest == Attempt::Repeated && (commits || writes);
         match refusal {
+            Refusal::DeadlinePassed if writes && self.latest == Attempt::First && self.tries > 0 => {
+                Refusal::NotLeader { leader: None }
+            }
             Refusal::NoSuchTable if is_open => Refusal::Unavailable("its table went meanwhile".to_owned()),
             refusal => refusal,
         }
@@ -167,7 +172,7 @@ impl Router {
             }
             attempts.tries += 1;
             self.metrics.retries.inc();
-            self.pause(&attempts).await?;
+            self.pause(&attempts).await.map_err(|refusal| attempts.told(&command, refusal))?;
         }
     }
 

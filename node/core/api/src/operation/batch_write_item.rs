@@ -196,8 +196,9 @@ impl BatchWriteItem {
                     Some(Ok(Reply::Written(written))) => Some(written),
                     Some(Ok(_)) => return Err(unexpected_reply()),
                     Some(Err(refusal)) => {
+                        let found_no_leader = matches!(refusal, Refusal::NotLeader { .. });
                         let error = ApiError::from(refusal);
-                        if matches!(error, ApiError::Internal(_) | ApiError::Unavailable(_)) {
+                        if !found_no_leader && matches!(error, ApiError::Internal(_) | ApiError::Unavailable(_)) {
                             return Err(error);
                         }
                         // Prefer an error that a retry cannot fix.

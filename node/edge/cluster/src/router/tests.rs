@@ -194,11 +194,15 @@ fn commands_go_to_the_last_known_leader_and_else_to_each_member_in_turn() {
 fn attempts_get_rarer_and_end_with_the_deadline() {
     play(async |bench| {
         let (node, table) = far(bench).await;
-        for (fate, within, count) in [(not_leader(None), 2_500, 25..40), (Fate::Lost, 2_500, 3..4), (done(), 0, 0..1)] {
+        for (fate, within, count, refusal) in [
+            (not_leader(None), 2_500, 25..40, Refusal::NotLeader { leader: None }),
+            (Fate::Lost, 2_500, 3..4, Refusal::DeadlinePassed),
+            (done(), 0, 0..1, Refusal::DeadlinePassed),
+        ] {
             bench.wires.script(vec![fate; 1_000]);
             let deadline = node.deadline(ms(within));
             let outcome = node.door().submit(table, Token(0), write("a"), Consistency::Strong, deadline).await;
-            assert_eq!(outcome, Err(Refusal::DeadlinePassed));
+            assert_eq!(outcome, Err(refusal));
             assert!((deadline.0 - bench.settings.retry_most..=deadline.0).contains(&bench.wires.clock.elapsed()));
             let ends = bench.wires.take(|call| match call.said {
                 Said::Forward(sent) => Some((sent.request.deadline, call.at + bench.settings.attempt_max)),

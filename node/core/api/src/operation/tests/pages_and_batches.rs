@@ -175,6 +175,9 @@ fn batch_write_is_unprocessed_or_refused_only_if_it_had_no_effect() {
         assert!(matches!(batch.sort(vec![refused(), Err(Refusal::DeadlinePassed)]), Err(ApiError::Internal(_))));
     }
     assert!(matches!(batch.sort(vec![written(), Err(Refusal::DeadlinePassed)]), Err(ApiError::Internal(_))));
+    let no_leader = || Err(Refusal::NotLeader { leader: None });
+    assert_eq!(batch.sort(vec![no_leader(), written()]), Ok(vec![vec![None, Some(Written::default())]]));
+    assert!(matches!(batch.sort(vec![no_leader(), no_leader()]), Err(ApiError::Unavailable(_))));
 }
 
 #[test]
