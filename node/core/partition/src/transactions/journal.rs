@@ -4,10 +4,11 @@
 //! for a transaction.
 //!
 //! Guarantees: a row goes only after all rows before it, so that what it ended cannot come back; at most [`ROWS_MAX`] stand, however
-//! long a transaction lasts: what is still open in the oldest is written once more.
+//! long a transaction lasts: what is still open in the oldest is written once more. That is put off while the row
+//! would be too large for a snapshot's message.
 
 use super::{Committed, Intent, TransactionId};
-use crate::{effects::EntryNumber, keys::tag, parts::Applying};
+use crate::{effects::EntryNumber, keys::tag, pack::ENTRY_BYTES_MAX, parts::Applying};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_format::{Record, first_version};
@@ -64,6 +65,20 @@ impl Open {
             Name::Commit(transaction) => self.committed.contains_key(transaction),
         }
     }
+
+    /// Whether the open intents of an old row may join those of a new entry. A snapshot sends each row in one message,
+    /// so a row must not be much larger than an entry.
+    fn fit_one_row(&self, old: &[Name], new: &[Name]) -> bool {
+        let bytes_of = |name: &Name| match name {
+            // The key is stored twice: as the row key and in the intent.
+            Name::Intent(_, row_key) if self.holds(name) => {
+                self.intents.get(row_key).map_or(0, |intent| 2 * row_key.len() + intent.bytes())
+            }
+            Name::Intent(..) | Name::Commit(_) => 0,
+        };
+        let [old_bytes, new_bytes] = [old, new].map(|names| names.iter().map(bytes_of).sum::<usize>());
+        new_bytes == 0 || old_bytes + new_bytes <= ENTRY_BYTES_MAX
+    }
 }
 
 impl Journal {
@@ -84,6 +99,7 @@ impl Journal {
         let mut delete = |gone: EntryNumber| at.delete(tag::JOURNAL, &gone.0.to_be_bytes());
         self.trim(open, &mut delete);
         if self.rows.len() >= ROWS_MAX
+            && self.rows.front().is_some_and(|(_, of_oldest)| open.fit_one_row(of_oldest, &begun))
             && let Some((oldest, of_oldest)) = self.rows.pop_front()
         {
             begun.extend(of_oldest);
@@ -144,4 +160,38 @@ fn encode_row(ended: &[Name], begun: &[Name], open: &Open) -> Vec<u8> {
         }
     }
     stator_format::encode_as(StoredRow::VERSION, &(ended, intents, committed), bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        rows::RowWrites,
+        testing::{Leader, PARTITION, features::key_of, table},
+        transactions::{
+            IntendedChange,
+            tests::{HOME, id},
+        },
+    };
+    use stator_changelog::ChangedBy;
+
+    #[test]
+    fn oldest_row_is_not_merged_into_an_entry_if_both_are_large() {
+        let progress = Leader::of(table(false, false)).replica.state.progress;
+        let mut writes = RowWrites::default();
+        let mut at = Applying { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };
+        let (mut journal, mut open) = (Journal::default(), Open::default());
+        let (last, large) = (ROWS_MAX as u64, ENTRY_BYTES_MAX * 2 / 3);
+        for number in 0..=last + 1 {
+            let bytes = if number == 0 || number == last { large } else { 1 };
+            let (change, key) = (IntendedChange::Put(vec![0; bytes].into()), key_of("a=1"));
+            let intent = Intent { transaction: id(1), home: HOME, key, change, request: None, by: ChangedBy::Client };
+            let row_key = Bytes::copy_from_slice(&number.to_be_bytes());
+            open.intents.insert(row_key.clone(), Arc::new(intent));
+            journal.begin(Name::Intent(id(1), row_key));
+            journal.close_row(EntryNumber(number), &open, &mut at);
+            // The oldest row moves with the small entry after the large one.
+            assert_eq!(journal.rows[0].0, EntryNumber(u64::from(number > last)));
+        }
+    }
 }
