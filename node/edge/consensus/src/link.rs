@@ -184,10 +184,6 @@ impl RaftNetworkV2<Types> for Link {
     ) -> RpcResult<AppendEntriesResponse<Types>> {
         let node = self.node()?;
         self.check_quorum(&node, &request.vote).await?;
-        let deadline = match request.entries.is_empty() {
-            true => option.hard_ttl(),
-            false => node.settings.message_deadline(),
-        };
         let body = RequestBody::Append {
             previous: request.prev_log_id.as_ref().map(position),
             committed: request.leader_commit.as_ref().map(position),
@@ -195,6 +191,10 @@ impl RaftNetworkV2<Types> for Link {
             entries_count: request.entries.len() as u32,
         };
         let message = encode_append(&self.request(&request.vote, body), &request.entries);
+        let deadline = match request.entries.is_empty() {
+            true => option.hard_ttl(),
+            false => node.settings.append_deadline(message.len()),
+        };
         match self.call(RPCTypes::AppendEntries, message, deadline).await? {
             Response::Appended => Ok(AppendEntriesResponse::Success),
             // openraft's core would die at a conflict before the first entry.

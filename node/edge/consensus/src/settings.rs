@@ -110,4 +110,10 @@ impl Settings {
     pub(crate) fn message_deadline(&self) -> Duration {
         Duration::from_millis(self.election_ms_max)
     }
+
+    /// The timeout of an append of this size: 250 ms more for each whole MiB. An entry cannot be split, so with a fixed
+    /// timeout a large one would be sent again forever on a slow link.
+    pub(crate) fn append_deadline(&self, bytes: usize) -> Duration {
+        self.message_deadline() + Duration::from_millis(250 * (bytes >> 20) as u64)
+    }
 }

@@ -39,6 +39,13 @@ fn each_bound_of_the_settings_is_checked_at_its_edge() {
 }
 
 #[test]
+fn append_timeout_grows_with_the_size_of_the_message() {
+    let settings = Settings::default();
+    assert_eq!(settings.append_deadline(1_000), settings.message_deadline());
+    assert_eq!(settings.append_deadline(20 << 20).as_millis(), 6_250);
+}
+
+#[test]
 fn a_voter_is_alone_only_if_no_other_votes_now_or_did_before_an_uncommitted_change() {
     let stored = |voters: &[&[u64]]| Arc::new(StoredRaftMembership::new(None, membership(voters, &[4])));
     let cases: [&[&[u64]]; 5] = [&[&[1]], &[&[2]], &[&[1, 2]], &[&[1], &[1, 2]], &[&[1, 2], &[1]]];
