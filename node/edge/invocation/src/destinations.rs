@@ -173,7 +173,7 @@ impl Destinations<'_> {
     /// Sends a message once. `Ok`: it was delivered or given up. `Err`: it must be sent again later.
     pub async fn deliver(&self, message: &Queued) -> Result<(), LambdaError> {
         let Some(delivery) = &message.delivery else { return Ok(()) };
-        let age_ms = self.functions.environment.clock.wall_ms().saturating_sub(message.accepted_ms);
+        let age_ms = self.functions.age.now_ms().saturating_sub(message.accepted_ms);
         let reason = match self.send(message, delivery).await {
             Ok(Sent::Delivered) => return Ok(()),
             Ok(Sent::Rejected(reason)) => reason,

@@ -29,6 +29,10 @@ const LOOK_MAX: Duration = Duration::from_secs(5);
 const HEAD_PAGE: u64 = 32;
 /// Events that are read in one step of the scan behind the head.
 const SCAN_PAGE: u64 = 256;
+/// An event that is due this much later than any retry can be was written by a clock that was ahead.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
+/// Poll intervals between two searches for such events.
+const FUTURE_SCAN_POLLS: u32 = 50;
 
 /// The change to the queue after one attempt.
 enum Next {
@@ -49,6 +53,8 @@ struct Dispatcher {
     cursors: BTreeMap<u64, Position>,
     /// When the scans take their next step, on the elapsed clock.
     next_scan: Duration,
+    /// When to search for events from the future, on the elapsed clock.
+    next_future_scan: Duration,
     polls: usize,
 }
 
@@ -86,6 +92,22 @@ impl Dispatcher {
                 self.cursors.insert(queue, end);
             }
         }
+        if now >= self.next_future_scan && !self.start_future_events().await {
+            self.next_future_scan = now + self.functions.settings.events_look_every * FUTURE_SCAN_POLLS;
+        }
+    }
+
+    /// Starts events that were written while a clock was ahead. They would otherwise wait until the corrected clock
+    /// has caught up, which may take years. Returns whether there are any.
+    async fn start_future_events(&mut self) -> bool {
+        let (wait, mut has_any) = (self.functions.settings.wait_max() + CLOCK_SKEW_MAX, false);
+        for queue in self.functions.queue.led() {
+            let deadline = self.functions.deadline(LOOK_MAX);
+            let events = self.functions.queue.due_after(queue, wait, HEAD_PAGE, deadline).await.unwrap_or_default();
+            has_any |= !events.is_empty();
+            self.start(events);
+        }
+        has_any
     }
 
     /// Starts those due events of one page that get a slot. Returns the page's end if more events may follow.
@@ -93,6 +115,12 @@ impl Dispatcher {
         let deadline = self.functions.deadline(LOOK_MAX);
         let page = self.functions.queue.due(queue, after, events_max, deadline).await;
         let (events, end) = page.inspect_err(|refusal| tracing::debug!(queue, %refusal, "cannot read a queue")).ok()?;
+        self.start(events);
+        end
+    }
+
+    /// Starts those events that get a slot.
+    fn start(&mut self, events: Vec<Queued>) {
         for queued in events {
             let id = queued.id();
             if !self.slots.take(&id, &queued.function) {
@@ -108,7 +136,6 @@ impl Dispatcher {
             };
             self.functions.environment.tasks.spawn("function event", Box::pin(work));
         }
-        end
     }
 }
 
@@ -136,6 +163,7 @@ impl Functions {
             finished: Arc::default(),
             cursors: BTreeMap::new(),
             next_scan: Duration::ZERO,
+            next_future_scan: Duration::ZERO,
             polls: 0,
         };
         loop {
@@ -207,7 +235,7 @@ impl Functions {
     /// Calls the function once; `None` if it failed and has retries left.
     async fn try_event(&self, queued: &Queued, function: &Arc<Function>) -> Result<Option<Fate>, LambdaError> {
         let settings = event_settings(function, queued.qualifier.as_deref());
-        let age_ms = self.environment.clock.wall_ms().saturating_sub(queued.accepted_ms);
+        let age_ms = self.age.now_ms().saturating_sub(queued.accepted_ms);
         if age_ms > u64::from(settings.age_s_max.unwrap_or(AGE_S_MAX)) * 1_000 {
             return Ok(Some(Fate::TooOld));
         }

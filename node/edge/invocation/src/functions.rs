@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 use stator_api::arn::Owner;
 use stator_catalog::{Function, FunctionId, LATEST};
 use stator_cluster::{Deadline, Door, Tables};
-use stator_environment::{BoxFuture, Environment, Task};
+use stator_environment::{Age, BoxFuture, Environment, Task};
 use stator_functions::{Deployment, Invocation, Invoked, RunError, Runner};
 use stator_lambda::{FunctionReference, LambdaError};
 use std::{
@@ -82,6 +82,8 @@ pub struct Functions {
     pub(crate) concurrency: Concurrency,
     pub(crate) metrics: Metrics,
     pub(crate) settings: Settings,
+    /// The clock for the age of events. It ignores forward jumps of the wall clock, which would discard events.
+    pub(crate) age: Age,
     /// Notified when an event may be due.
     pub(crate) wake: Notify,
     /// A reference to itself, for tasks that outlive their caller.
@@ -119,6 +121,7 @@ impl Functions {
             lease: CatalogLease::new(tables.clone(), environment.clone()),
             concurrency: Concurrency::default(),
             metrics: Metrics::new(registry),
+            age: Age::new(environment.clock.clone()),
             wake: Notify::new(),
             me: me.clone(),
             environment,

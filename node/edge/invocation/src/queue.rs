@@ -94,9 +94,10 @@ impl Queued {
         Queued { throttles: self.throttles + 1, due_ms: self.next_due_ms(now_ms, wait), ..self.clone() }
     }
 
-    /// Later than the present due time even if the clock was set back, because the item needs a new key.
+    /// Differs from the present due time, because the item needs a new key.
     fn next_due_ms(&self, now_ms: u64, wait: Duration) -> u64 {
-        now_ms.saturating_add(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)).max(self.due_ms + 1)
+        let due_ms = ms_after(now_ms, wait);
+        due_ms.saturating_add(u64::from(due_ms == self.due_ms))
     }
 
     /// Unique among the events that this node works on.
@@ -108,6 +109,10 @@ impl Queued {
     fn place(&self) -> String {
         format!("{}/{}", due_text(self.due_ms), self.event.request_id)
     }
+}
+
+fn ms_after(now_ms: u64, wait: Duration) -> u64 {
+    now_ms.saturating_add(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX))
 }
 
 fn due_text(ms: u64) -> String {
@@ -167,12 +172,33 @@ impl EventQueue {
         events_max: u64,
         deadline: Deadline,
     ) -> Result<(Vec<Queued>, Option<Position>), Refusal> {
-        let Some(table) = self.items.known(SystemTable::FunctionEvents) else { return Ok((Vec::new(), None)) };
         let due = RangeCondition::Less(Value::String(due_text(self.environment.clock.wall_ms().saturating_add(1))));
+        self.page(queue, (Some(due), after), events_max, deadline).await
+    }
+
+    /// The first events of a queue that are due only after more than `wait`.
+    pub async fn due_after(
+        &self,
+        queue: u64,
+        wait: Duration,
+        events_max: u64,
+        deadline: Deadline,
+    ) -> Result<Vec<Queued>, Refusal> {
+        let late = RangeCondition::Greater(Value::String(due_text(ms_after(self.environment.clock.wall_ms(), wait))));
+        Ok(self.page(queue, (Some(late), None), events_max, deadline).await?.0)
+    }
+
+    async fn page(
+        &self,
+        queue: u64,
+        range: (Option<RangeCondition>, Option<Position>),
+        events_max: u64,
+        deadline: Deadline,
+    ) -> Result<(Vec<Queued>, Option<Position>), Refusal> {
+        let Some(table) = self.items.known(SystemTable::FunctionEvents) else { return Ok((Vec::new(), None)) };
         // An eventual read on the leader itself has everything that is acknowledged, and does not wake a quiescent group.
         let eventual = Consistency::Eventual;
-        let page =
-            self.items.query(table, &queue_name(queue), (Some(due), after), events_max, eventual, deadline).await?;
+        let page = self.items.query(table, &queue_name(queue), range, events_max, eventual, deadline).await?;
         let events: Vec<Queued> = page.items.iter().filter_map(|item| read(item, queue)).collect();
         if events.len() < page.items.len() {
             tracing::warn!(queue, "an event cannot be read and is left where it is");
@@ -196,7 +222,7 @@ impl EventQueue {
         Ok(true)
     }
 
-    /// Replaces an event by `later`, which has a later due time.
+    /// Replaces an event by `later`, which has another due time.
     pub async fn postpone(&self, queued: &Queued, later: &Queued, deadline: Deadline) -> Result<(), Refusal> {
         let Some(table) = self.items.known(SystemTable::FunctionEvents) else { return Ok(()) };
         self.put(table, later, deadline).await?;

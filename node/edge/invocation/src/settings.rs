@@ -40,6 +40,11 @@ impl Settings {
         let [least, most] = self.throttle_waits;
         least.saturating_mul(1_u32 << earlier.min(16)).min(most)
     }
+
+    /// The longest time by which an event is postponed.
+    pub(crate) fn wait_max(&self) -> Duration {
+        self.retry_waits.into_iter().chain(self.throttle_waits).max().unwrap_or_default()
+    }
 }
 
 impl Default for Settings {

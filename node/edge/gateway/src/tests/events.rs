@@ -8,11 +8,33 @@ use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use stator_catalog::{Change, NodeInfo, SystemTable};
 use stator_cluster::{Consistency, Door, Tables, system_table};
-use stator_environment::Environment;
+use stator_environment::{Clock, Environment, SystemClock};
 use stator_invocation::FunctionCredentials;
 use stator_item::{Item, Key, KeyPart, Number, Value, row::item_encoding};
 use stator_partition::items::{Get, Put, WriteOptions};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+const DAY_MS: u64 = 86_400_000;
+
+/// The system's clock, with its wall time ahead by so many milliseconds.
+#[derive(Default)]
+struct ClockAhead(AtomicU64);
+
+impl Clock for ClockAhead {
+    fn wall_ms(&self) -> u64 {
+        SystemClock.wall_ms() + self.0.load(Ordering::Relaxed)
+    }
+
+    fn elapsed(&self) -> Duration {
+        SystemClock.elapsed()
+    }
+}
 
 async fn until(condition: impl Fn() -> bool) {
     soon(async {
@@ -45,9 +67,13 @@ async fn item(node: &mut Node, id: &str) -> Json {
 /// Adds an event to the first queue as format 5 wrote it. Events sort by `request`. Without a payload, the item refers
 /// to a piece that does not exist.
 async fn enqueue(node: &Node, function: &str, request: &str, payload: Option<&'static str>) -> Key {
+    enqueue_at(node, function, request, payload, 1).await
+}
+
+async fn enqueue_at(node: &Node, function: &str, request: &str, payload: Option<&'static str>, due_ms: u64) -> Key {
     let world = node.edge.world.clone();
     let table = system_table(&*world, SystemTable::FunctionEvents, in_a_while()).await.expect("the table is created");
-    let range = format!("{:015}/{request}", 1);
+    let range = format!("{due_ms:015}/{request}");
     let texts = [
         (SystemTable::HASH, "queue/00"),
         (SystemTable::RANGE, range.as_str()),
@@ -56,7 +82,7 @@ async fn enqueue(node: &Node, function: &str, request: &str, payload: Option<&'s
         ("trace", ""),
     ];
     let numbers = [
-        ("due", 1),
+        ("due", due_ms),
         ("accepted", Environment::system().clock.wall_ms()),
         ("failures", 0),
         ("throttles", 0),
@@ -213,4 +239,25 @@ async fn an_invocation_sees_an_acknowledged_change_although_the_catalog_lags() {
     world.lag();
     assert_eq!(node.send("DELETE", &format!("{FUNCTIONS}/f"), "").await.status, 204);
     assert_eq!(node.send("POST", &invocations, "1").await.status, 404);
+}
+
+#[tokio::test]
+async fn an_event_runs_although_the_wall_clock_jumps_beyond_its_maximum_age() {
+    let clock = Arc::new(ClockAhead::default());
+    let mut node = Node::start_in(Environment { clock: clock.clone(), ..Environment::system() }).await;
+    let arn = node.records().await;
+    node.create("f", json!({})).await;
+    on_success(&mut node, "f", &arn).await;
+    clock.0.store(DAY_MS, Ordering::Relaxed);
+    enqueue(&node, "f", "a", Some("1")).await;
+    assert_eq!(node.record("a").await["requestPayload"], 1);
+}
+
+#[tokio::test]
+async fn an_event_written_while_the_clock_was_ahead_runs_and_is_retried() {
+    let mut node = Node::start().await;
+    node.create("f", json!({})).await;
+    enqueue_at(&node, "f", "a", Some("\"fail\""), SystemClock.wall_ms() + DAY_MS).await;
+    until(|| counter(&node, "events_discarded") == 1).await;
+    assert_eq!(node.runs(), 3);
 }

@@ -91,10 +91,15 @@ impl Drop for Node {
 
 impl Node {
     pub async fn start() -> Node {
+        Node::start_in(Environment::system()).await
+    }
+
+    /// Only the functions use `environment`, not the gateway.
+    pub async fn start_in(environment: Environment) -> Node {
         let (world, echo) = (World::new(), Arc::new(Echo::default()));
         let quick = Duration::from_millis(5);
         let parts = FunctionsParts {
-            environment: Environment::system(),
+            environment,
             door: world.clone(),
             tables: world.clone(),
             runner: echo.clone(),
