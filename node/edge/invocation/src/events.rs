@@ -4,7 +4,7 @@ use crate::{
     destinations::{Destinations, EventOutcome, Fate},
     functions::Functions,
     invoke::{Event, reference},
-    queue::{EventId, Queued},
+    queue::{EventId, Queued, pieces_for},
     slots::Slots,
 };
 use parking_lot::Mutex;
@@ -149,10 +149,34 @@ impl Functions {
         deadline: Deadline,
     ) -> Result<(), LambdaError> {
         let queued = Queued::new(function, qualifier, event, self.environment.clock.wall_ms());
-        self.queue.accept(queued, deadline).await?;
+        self.enqueue(queued, deadline).await?;
         self.metrics.events_accepted.inc();
         self.wake.notify_one();
         Ok(())
+    }
+
+    /// Stores an event. After an error a task deletes the pieces of its payload, so a retry needs a new request id.
+    async fn enqueue(&self, queued: Queued, deadline: Deadline) -> Result<(), LambdaError> {
+        let (request_id, pieces) = (queued.event.request_id.clone(), pieces_for(queued.event.payload.len()));
+        let outcome = self.queue.accept(queued, deadline).await;
+        if outcome.is_err()
+            && pieces > 0
+            && let Some(me) = self.me()
+        {
+            self.environment.tasks.spawn("event cleanup", Box::pin(me.delete_unused_pieces(request_id, pieces)));
+        }
+        outcome
+    }
+
+    async fn delete_unused_pieces(self: Arc<Functions>, request_id: String, pieces: u64) {
+        for failures in 0..STORE_ATTEMPTS {
+            // Wait first, because a write that timed out may still be in flight.
+            self.environment.sleep(self.settings.backoff(failures)).await;
+            if self.queue.delete_pieces(&request_id, pieces, self.deadline(STEP_MAX)).await.is_ok() {
+                return;
+            }
+        }
+        tracing::warn!(request = %request_id, "cannot delete the payload of a refused event; it stays on disk");
     }
 
     /// Runs for as long as the node does.
@@ -254,8 +278,9 @@ impl Functions {
         match next {
             Next::Postpone(later) => self.queue.postpone(queued, later, deadline).await?,
             Next::Finish(messages) => {
-                while let Some(message) = messages.last().cloned() {
-                    self.queue.accept(message, deadline).await?;
+                while let Some(mut message) = messages.last().cloned() {
+                    message.event.request_id = self.new_request_id();
+                    self.enqueue(message, deadline).await?;
                     messages.pop();
                 }
                 self.queue.finish(queued, deadline).await?;

@@ -3,8 +3,8 @@
 //! An event is one item. A large payload is stored in pieces beside it. To postpone an event, its item is written with
 //! the new time *before* the old one is deleted. So a crash in between doubles the event, and never loses it.
 //!
-//! Pieces are written before the item, and deleted only when the event is finished. So an item whose pieces are missing
-//! is a leftover of a finished event.
+//! Pieces are written before the item, and deleted only when the event is finished or could not be accepted. So an item
+//! whose pieces are missing is a leftover that need not run.
 
 use crate::{
     invoke::Event,
@@ -131,17 +131,24 @@ impl EventQueue {
     pub async fn accept(&self, mut queued: Queued, deadline: Deadline) -> Result<(), LambdaError> {
         let table = self.items.table(SystemTable::FunctionEvents, deadline).await?;
         queued.queue = self.choose(&queued);
-        if queued.event.payload.len() > INLINE_BYTES_MAX {
-            let payload = queued.event.payload.clone();
-            queued.pieces = payload.len().div_ceil(PIECE_BYTES) as u64;
-            for piece in 0..queued.pieces {
-                let from = piece as usize * PIECE_BYTES;
-                let data = payload.slice(from..payload.len().min(from + PIECE_BYTES));
-                let item = Item::from([("data".to_owned(), Value::Binary(data))]);
-                self.items.put(table, (&pieces_of(&queued), &piece_name(piece)), item, deadline).await?;
-            }
+        let payload = queued.event.payload.clone();
+        queued.pieces = pieces_for(payload.len());
+        for piece in 0..queued.pieces {
+            let from = piece as usize * PIECE_BYTES;
+            let data = payload.slice(from..payload.len().min(from + PIECE_BYTES));
+            let item = Item::from([("data".to_owned(), Value::Binary(data))]);
+            self.items.put(table, (&pieces_of(&queued.event.request_id), &piece_name(piece)), item, deadline).await?;
         }
         self.put(table, &queued, deadline).await?;
+        Ok(())
+    }
+
+    /// Deletes the pieces of an event's payload, as far as they exist.
+    pub async fn delete_pieces(&self, request_id: &str, pieces: u64, deadline: Deadline) -> Result<(), Refusal> {
+        let Some(table) = self.items.known(SystemTable::FunctionEvents) else { return Ok(()) };
+        for piece in 0..pieces {
+            self.items.delete(table, (&pieces_of(request_id), &piece_name(piece)), None, deadline).await?;
+        }
         Ok(())
     }
 
@@ -214,7 +221,8 @@ impl EventQueue {
         let table = self.items.known(SystemTable::FunctionEvents).ok_or(Refusal::NoSuchTable)?;
         let mut payload = BytesMut::new();
         for piece in 0..queued.pieces {
-            let item = self.items.get(table, (&pieces_of(queued), &piece_name(piece)), deadline).await?;
+            let item =
+                self.items.get(table, (&pieces_of(&queued.event.request_id), &piece_name(piece)), deadline).await?;
             let Some(Value::Binary(data)) = item.as_ref().and_then(|item| item.get("data")) else { return Ok(false) };
             payload.extend_from_slice(data);
         }
@@ -233,9 +241,7 @@ impl EventQueue {
     pub async fn finish(&self, queued: &Queued, deadline: Deadline) -> Result<(), Refusal> {
         let Some(table) = self.items.known(SystemTable::FunctionEvents) else { return Ok(()) };
         // The item is deleted last, because after a crash only the item leads to the pieces.
-        for piece in 0..queued.pieces {
-            self.items.delete(table, (&pieces_of(queued), &piece_name(piece)), None, deadline).await?;
-        }
+        self.delete_pieces(&queued.event.request_id, queued.pieces, deadline).await?;
         self.items.delete(table, (&queue_name(queued.queue), &queued.place()), None, deadline).await.map(drop)
     }
 
@@ -269,8 +275,13 @@ pub(crate) fn queue_name(queue: u64) -> String {
     if queue < QUEUES { format!("queue/{queue:02}") } else { format!("delivery/{:02}", queue - QUEUES) }
 }
 
-fn pieces_of(queued: &Queued) -> String {
-    format!("payload/{}", queued.event.request_id)
+/// The number of pieces for a payload of `bytes`; 0 if it is stored in the event's own item.
+pub(crate) fn pieces_for(bytes: usize) -> u64 {
+    if bytes > INLINE_BYTES_MAX { bytes.div_ceil(PIECE_BYTES) as u64 } else { 0 }
+}
+
+fn pieces_of(request_id: &str) -> String {
+    format!("payload/{request_id}")
 }
 
 fn piece_name(piece: u64) -> String {

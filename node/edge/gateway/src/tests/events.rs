@@ -1,7 +1,7 @@
 //! Asynchronous events and their destinations, and invocations on a node whose catalog lags.
 
 use super::{
-    functions::{FUNCTIONS, Node, in_a_while},
+    functions::{FUNCTIONS, Node, in_a_while, request},
     world::soon,
 };
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use stator_catalog::{Change, NodeInfo, SystemTable};
 use stator_cluster::{Consistency, Door, Tables, system_table};
 use stator_environment::{Clock, Environment, SystemClock};
 use stator_invocation::FunctionCredentials;
-use stator_item::{Item, Key, KeyPart, Number, Value, row::item_encoding};
+use stator_item::{Item, Key, KeyPart, Number, Token, Value, row::item_encoding};
 use stator_partition::items::{Get, Put, WriteOptions};
 use std::{
     sync::{
@@ -260,4 +260,27 @@ async fn an_event_written_while_the_clock_was_ahead_runs_and_is_retried() {
     enqueue_at(&node, "f", "a", Some("\"fail\""), SystemClock.wall_ms() + DAY_MS).await;
     until(|| counter(&node, "events_discarded") == 1).await;
     assert_eq!(node.runs(), 3);
+}
+
+#[tokio::test]
+async fn a_large_event_that_cannot_be_queued_leaves_no_payload_behind() {
+    let mut node = Node::start().await;
+    node.create("f", json!({})).await;
+    let world = node.edge.world.clone();
+    let table = system_table(&*world, SystemTable::FunctionEvents, in_a_while()).await.expect("the table is created");
+    *world.unavailable.lock() = (0..16).map(|queue| Token::of(&KeyPart::String(format!("queue/{queue:02}")))).collect();
+    let mut event = request("POST", &format!("{FUNCTIONS}/f/invocations"), format!("\"{}\"", "x".repeat(20_000)));
+    event.headers_mut().insert("x-amz-invocation-type", "Event".parse().expect("a header value"));
+    let reply = node.client.send(event).await;
+    assert_ne!(reply.status, 202);
+    let hash = KeyPart::String(format!("payload/{}", reply.header("x-amzn-requestid")));
+    let key = Key { hash, range: Some(KeyPart::String("0000".to_owned())) };
+    let (place, get) = ((table, key.token()), Get { key, projection: None });
+    let door: Arc<dyn Door> = world;
+    soon(async {
+        while door.ask(place, get.clone(), Consistency::Strong, in_a_while()).await.expect("a reply").item.is_some() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
 }

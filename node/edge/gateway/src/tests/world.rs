@@ -38,6 +38,8 @@ pub struct World {
     pub weather: watch::Sender<Weather>,
     /// Whether a table becomes ready, or gone, by itself.
     pub finishes: Mutex<bool>,
+    /// Commands for these tokens are refused.
+    pub unavailable: Mutex<Vec<Token>>,
 }
 
 impl World {
@@ -69,6 +71,7 @@ impl World {
             copy: Mutex::default(),
             weather: watch::Sender::new(Weather::Fair),
             finishes: Mutex::new(true),
+            unavailable: Mutex::default(),
         })
     }
 
@@ -123,6 +126,9 @@ impl World {
             Weather::Refuse(refusal) => return Err(refusal),
             Weather::Panic => panic!("a mistake, as the test wants it"),
             Weather::Fair | Weather::Wait => {}
+        }
+        if self.unavailable.lock().contains(&token) {
+            return Err(Refusal::Unavailable("the test has made this token unavailable".to_owned()));
         }
         let mut partitions = self.partitions.lock();
         let holds = |(id, partition): &&mut (TableId, Partition)| *id == table && partition.tokens().contains(token);
