@@ -182,6 +182,8 @@ impl Session<'_, '_> {
             self.follow(&current);
             let now = self.now();
             let replica = &self.at.led.replica;
+            // Taken before the check, so that no transfer is granted between the check and the calls.
+            self._handover = Some(replica.handover.guard());
             self.paused_until = replica.handover.paused_until(replica.leadership().term, now.elapsed);
             if self.paused_until.is_none() {
                 for action in self.batches.poll(&now) {

@@ -34,6 +34,8 @@ struct Pending {
     first_request: Duration,
     last_request: Duration,
     paused_at: Duration,
+    /// When a granted request last started a pause.
+    granted_at: Option<Duration>,
 }
 
 impl HandoverGate {
@@ -45,13 +47,19 @@ impl HandoverGate {
     pub fn request(&self, term: u64, now: Duration) -> bool {
         let mut slot = self.pending.lock();
         let earlier = slot.take().filter(|pending| pending.term == term && now < pending.last_request + PAUSE_EVERY);
-        let first = Pending { term, first_request: now, last_request: now, paused_at: now };
+        let first = Pending { term, first_request: now, last_request: now, paused_at: now, granted_at: None };
         let pending = slot.insert(earlier.unwrap_or(first));
         pending.last_request = now;
         if now >= pending.paused_at + PAUSE_EVERY {
             pending.paused_at = now;
         }
-        Arc::strong_count(&self.guards) == 1 || now >= pending.first_request + DELAY_MAX
+        let is_granted = Arc::strong_count(&self.guards) == 1 || now >= pending.first_request + DELAY_MAX;
+        // No call may start during the transfer. But a transfer that keeps failing must not stop the mappings.
+        if is_granted && pending.granted_at.is_none_or(|at| now >= at + PAUSE_EVERY) {
+            pending.paused_at = now;
+            pending.granted_at = Some(now);
+        }
+        is_granted
     }
 
     /// The time until which no new call may start in this term; `None` if calls may start now.
@@ -75,6 +83,18 @@ mod tests {
         assert_eq!((gate.paused_until(1, now), gate.paused_until(2, now)), (Some(PAUSE), None));
         drop(guard);
         assert!(gate.request(1, now));
+    }
+
+    #[test]
+    fn transfer_granted_between_pauses_starts_one_pause() {
+        let (gate, later) = (HandoverGate::default(), PAUSE * 2);
+        let guard = gate.guard();
+        assert!(!gate.request(1, Duration::ZERO));
+        drop(guard);
+        assert!(gate.request(1, later));
+        assert_eq!(gate.paused_until(1, later), Some(later + PAUSE));
+        assert!(gate.request(1, later + PAUSE));
+        assert_eq!(gate.paused_until(1, later + PAUSE), None);
     }
 
     #[test]
