@@ -216,16 +216,17 @@ impl Group {
 
     /// Whether this replica has had no contact with its group for some seconds, so that its state may be stale.
     ///
-    /// - A follower of an active group has not heard its leader. It still names that leader, because it keeps its term
-    ///   until a majority would vote for it. A quiescent follower asks its leader instead ([`Group::seek`]).
-    /// - A leader, active or quiescent, was not confirmed by a majority: call [`Group::confirm_leadership`].
+    /// - A follower has not heard its leader. It still names that leader, because it keeps its term until a majority
+    ///   would vote for it.
+    /// - A leader was not confirmed by a majority.
+    ///
+    /// Both are normal in a quiescent group, which sends no heartbeats: call [`Group::confirm_leadership`].
     pub fn is_cut_off(&self) -> bool {
         let replica = &self.0;
         if replica.leadership.borrow().leads {
             return !confirmation::is_recent(replica);
         }
-        let is_long_ago = |heard_at| replica.node.now() > heard_at + replica.node.settings.silence_max();
-        !replica.quiescence.is_quiescent() && replica.catch_up.lock().heard_at().is_none_or(is_long_ago)
+        !confirmation::has_heard_leader(replica)
     }
 
     /// Whether this replica has applied what its leader had committed shortly before it was last heard. A leader has, once it has applied

@@ -134,13 +134,16 @@ pub(crate) async fn eventual(
     request: &Request,
     leadership: Leadership,
 ) -> Result<Reply, Refusal> {
-    if leadership.leads && group.is_cut_off() {
+    let mut is_cut_off = group.is_cut_off();
+    if is_cut_off {
         // Boxed, because this is rare and its future is large.
-        if Box::pin(group.confirm_leadership(time_left(shared, request)?)).await.is_err() {
+        let confirmed = Box::pin(group.confirm_leadership(time_left(shared, request)?)).await;
+        if leadership.leads && confirmed.is_err() {
             return unavailable("no majority confirms its leadership");
         }
+        is_cut_off = group.is_cut_off();
     }
-    if leadership.leader.is_none() || !group.knows_leader() || group.is_cut_off() {
+    if leadership.leader.is_none() || !group.knows_leader() || is_cut_off {
         return Err(Refusal::Unavailable("it does not hear its leader".to_owned()));
     }
     if !group.has_caught_up() && !stator_mutants::is(Mutant::ReadBeforeCaughtUp) {

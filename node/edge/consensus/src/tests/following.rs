@@ -91,7 +91,7 @@ fn a_follower_has_caught_up_by_the_word_of_a_leader_that_knows_what_is_committed
 }
 
 #[test]
-fn a_follower_is_cut_off_after_some_seconds_of_silence_unless_it_is_quiescent() {
+fn a_follower_is_cut_off_after_some_seconds_of_silence() {
     run(async {
         let stage = Stage::follower(settings()).await;
         stage.peer(LEADER).heartbeat(LAST).await;
@@ -102,11 +102,30 @@ fn a_follower_is_cut_off_after_some_seconds_of_silence_unless_it_is_quiescent() 
         stage.peer(LEADER).heartbeat(LAST).await;
         assert!(!stage.group().is_cut_off());
     });
-    run(async {
-        let stage = Stage::quiescent_follower().await;
-        pause(5 * NO_VOTE_MS).await;
-        assert!(!stage.group().is_cut_off());
-    });
+}
+
+#[test]
+fn a_quiescent_follower_is_cut_off_until_its_quiescent_leader_confirms_it() {
+    for (act, confirms) in [
+        (say(Response::Quiescent), true),
+        (say(Response::Active), false),
+        (say(Response::NotLeading), false),
+        (Act::Refuse, false),
+        (Act::Silent, false),
+    ] {
+        run(async {
+            let stage = Stage::quiescent_follower().await;
+            let group = stage.group();
+            assert!(!group.is_cut_off());
+            stage.on(&[2], &[Kind::Inquire], act);
+            for _ in 0..2 {
+                pause(5 * NO_VOTE_MS).await;
+                assert!(group.is_cut_off());
+                assert_eq!(group.confirm_leadership(DEADLINE).await.is_ok(), confirms);
+                assert_eq!((group.is_cut_off(), stage.activity()), (!confirms, Activity::Dormant));
+            }
+        });
+    }
 }
 
 #[test]

@@ -137,6 +137,18 @@ async fn a_follower_that_is_cut_off_from_an_active_group_answers_only_for_some_s
 }
 
 #[tokio::test(start_paused = true)]
+async fn eventual_read_on_a_long_quiescent_follower_needs_an_answer_of_its_leader() {
+    let [leader, follower, _third] = Setup::quiescing().voters().await;
+    follower.quiescent().await;
+    sleep(100 * SECOND).await;
+    follower.submit(follower.node.eventual(get("a"))).await.unwrap();
+    assert_ne!(leader.replica.group().activity(), stator_consensus::Activity::Active);
+    follower.node.cut_off();
+    sleep(6 * SECOND).await;
+    assert_unavailable(follower.submit(follower.node.eventual(get("a"))).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn eventual_read_on_a_cut_off_leader_fails_after_five_seconds() {
     for (setup, idle) in [(Setup::default(), SECOND), (Setup::quiescing(), 30 * SECOND)] {
         let [leader, _second, _third] = setup.voters().await;
