@@ -5,11 +5,11 @@
 use crate::{
     error::TransportError,
     secret::Fingerprint,
-    security::{callers_of, certificates},
+    security::{callers_of, certificates, verification_time},
 };
 use parking_lot::RwLock;
 use rustls::server::danger::ClientCertVerifier;
-use rustls_pki_types::{CertificateDer, UnixTime};
+use rustls_pki_types::CertificateDer;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -55,7 +55,7 @@ impl Authorities {
 
     /// `None`: none of them has signed that certificate of a caller. The token is cancelled when the one that did is forgotten.
     pub fn believe(&self, certificate: &CertificateDer<'_>) -> Option<CancellationToken> {
-        let (now, believed) = (UnixTime::now(), self.believed.read());
+        let (now, believed) = (verification_time(), self.believed.read());
         let mut signers =
             believed.iter().filter(|known| known.callers.verify_client_cert(certificate, &[], now).is_ok());
         signers.next().map(|known| known.forgotten.clone())

@@ -12,9 +12,26 @@ use rustls::{
     },
     crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature},
     server::{ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
+    time_provider::TimeProvider,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject};
-use std::{fmt, sync::Arc};
+use std::{fmt, sync::Arc, time::Duration};
+
+/// The time at which nodes verify each other's certificates: 1 January 2000. The certificates are valid from 1975 to
+/// 4096, so the wall clock would lock out a machine that has lost its time and starts in 1970.
+pub(crate) fn verification_time() -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_secs(946_684_800))
+}
+
+/// Gives rustls the [`verification_time`].
+#[derive(Debug)]
+struct FixedTime;
+
+impl TimeProvider for FixedTime {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(verification_time())
+    }
+}
 
 /// What a node proves itself with, in PEM.
 #[derive(Clone)]
@@ -45,7 +62,7 @@ pub(crate) fn mutual(own: &Credentials, callers: Arc<dyn ClientCertVerifier>) ->
     let (chain, key) = own.proof()?;
     let (roots, provider) = (roots(certificates(&own.ca_pem)?)?, provider());
 
-    let client = ClientConfig::builder_with_provider(provider.clone())
+    let client = ClientConfig::builder_with_details(provider.clone(), Arc::new(FixedTime))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(credentials)?
         .with_root_certificates(roots)
@@ -102,7 +119,7 @@ pub(crate) fn client_of(
 ) -> Result<Arc<ClientConfig>, TransportError> {
     let provider = provider();
     let verifier = Arc::new(ByFingerprint { authorities, provider: provider.clone() });
-    let client = ClientConfig::builder_with_provider(provider)
+    let client = ClientConfig::builder_with_details(provider, Arc::new(FixedTime))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(credentials)?
         .dangerous()
