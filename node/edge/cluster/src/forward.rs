@@ -2,17 +2,22 @@
 
 use crate::host::Host;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use stator_environment::{BoxFuture, Environment, Handler, Network, Service};
+use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, Service};
 use stator_format::{FormatError, first_version};
 use stator_item::{NodeId, PartitionId, Timestamp};
 use stator_partition::{Attempt, CommandId, Refusal, Reply, codec};
 use stator_replica::{Consistency, Replica, Request};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Replies up to this size reserve no memory. The limit on the calls of a link bounds them.
 const SMALL_REPLY_BYTES_MAX: usize = 4 << 10;
+/// Replies from this size on show that a link is busy, not stalled.
+const LARGE_REPLY_BYTES_MIN: usize = 64 << 10;
+/// On a busy link, a read waits at most this many times as long as other attempts.
+const READ_TIMEOUT_FACTOR_MAX: u32 = 5;
 
 #[derive(Serialize, Deserialize)]
 struct Header {
@@ -63,19 +68,60 @@ pub(crate) fn decode(bytes: &[u8], environment: &Environment) -> Result<Forwarde
     Ok(Forwarded { partition: header.partition, request })
 }
 
-/// Sends a command to another node. After an error of the network the command may have had its effect or not.
-pub(crate) async fn forward(
-    network: &dyn Network,
-    to: NodeId,
-    forwarded: &Forwarded,
-    left: Duration,
-) -> Result<Reply, Refusal> {
-    let reply = network.call(to, Service::Forward, encode(forwarded, left), left).await;
-    match reply {
-        Ok(bytes) => codec::decode_outcome(&bytes).unwrap_or_else(|error| {
+/// Sends commands to other nodes.
+pub(crate) struct Forwarder {
+    network: Arc<dyn Network>,
+    environment: Environment,
+    /// When the last large reply of each node arrived, on the elapsed clock.
+    large_reply_at: Mutex<BTreeMap<NodeId, Duration>>,
+}
+
+impl Forwarder {
+    pub fn new(network: Arc<dyn Network>, environment: Environment) -> Forwarder {
+        Forwarder { network, environment, large_reply_at: Mutex::default() }
+    }
+
+    /// The receiver has the time `left` for the command. After an error of the network the command may have had its
+    /// effect or not.
+    ///
+    /// A read waits longer, up to `total_left`, while large replies of that node keep arriving. Its own reply is
+    /// queued behind them, and a retry would only add a second copy to a link that is already full.
+    pub async fn forward(
+        &self,
+        to: NodeId,
+        forwarded: &Forwarded,
+        left: Duration,
+        total_left: Duration,
+    ) -> Result<Reply, Refusal> {
+        let body = encode(forwarded, left);
+        let reply = if forwarded.request.command.is_write() {
+            self.network.call(to, Service::Forward, body, left).await
+        } else {
+            let timeout = total_left.min(left.saturating_mul(READ_TIMEOUT_FACTOR_MAX));
+            tokio::select! {
+                biased;
+                reply = self.network.call(to, Service::Forward, body, timeout) => reply,
+                () = self.no_large_reply_for(to, left) => Err(NetworkError::TimedOut(to)),
+            }
+        };
+        let bytes = reply.map_err(|error| Refusal::Unavailable(error.to_string()))?;
+        if bytes.len() >= LARGE_REPLY_BYTES_MIN {
+            self.large_reply_at.lock().insert(to, self.environment.clock.elapsed());
+        }
+        codec::decode_outcome(&bytes).unwrap_or_else(|error| {
             Err(Refusal::Unavailable(format!("node {to} answered what cannot be read: {error}")))
-        }),
-        Err(error) => Err(Refusal::Unavailable(error.to_string())),
+        })
+    }
+
+    /// Ends once `period` has passed without a large reply of the node, counted from now at the earliest.
+    async fn no_large_reply_for(&self, node: NodeId, period: Duration) {
+        let mut wait = period;
+        while !wait.is_zero() {
+            // A shorter sleep may end without the clock having advanced.
+            self.environment.sleep(wait.max(Duration::from_millis(1))).await;
+            let last = self.large_reply_at.lock().get(&node).copied();
+            wait = last.map_or(Duration::ZERO, |at| (at + period).saturating_sub(self.environment.clock.elapsed()));
+        }
     }
 }
 

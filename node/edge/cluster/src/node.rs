@@ -5,7 +5,7 @@ use crate::{
     catalog::{CatalogClient, Copy, Watching},
     clock::ClusterClock,
     error::{ChangeError, ClusterError},
-    forward::ForwardHandler,
+    forward::{ForwardHandler, Forwarder},
     heartbeat::Heartbeats,
     host::Host,
     impairments::Impairments,
@@ -116,6 +116,7 @@ impl Node {
             metrics: metrics.clone(),
             leaders: RwLock::new(BTreeMap::new()),
             births: Default::default(),
+            forwarder: Forwarder::new(client.network.clone(), client.environment.clone()),
         });
         network.serve(Service::Catalog, Arc::new(CatalogHandler { client: client.clone(), host: host.clone() }));
         network.serve(Service::Forward, Arc::new(ForwardHandler::new(host.clone())));

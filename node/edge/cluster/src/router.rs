@@ -6,7 +6,7 @@ use crate::{
     births::Births,
     catalog::{CatalogClient, OPERATIONS_FORMAT},
     door::{Consistency, Deadline, Door},
-    forward::{Forwarded, forward},
+    forward::{Forwarded, Forwarder},
     host::Host,
     metrics::Metrics,
 };
@@ -38,6 +38,7 @@ pub(crate) struct Router {
     /// The last known leader of each partition.
     pub leaders: RwLock<BTreeMap<PartitionId, NodeId>>,
     pub births: Births,
+    pub forwarder: Forwarder,
 }
 
 /// A command, and the state that its attempts share.
@@ -261,11 +262,11 @@ impl Router {
         command: &Arc<Command>,
         attempts: &Attempts,
     ) -> Result<Reply, Refusal> {
-        let left = attempts.deadline.0.saturating_sub(self.elapsed());
-        if left.is_zero() {
+        let total_left = attempts.deadline.0.saturating_sub(self.elapsed());
+        if total_left.is_zero() {
             return Err(Refusal::DeadlinePassed);
         }
-        let left = left.min(self.host.settings.attempt_max);
+        let left = total_left.min(self.host.settings.attempt_max);
         let request = Request {
             id: if stator_mutants::is(Mutant::NewIdForEachAttempt) {
                 CommandId(self.client.environment.random.next_u128())
@@ -292,7 +293,7 @@ impl Router {
         let forwarded = Forwarded { partition: partition.id, request };
         tokio::select! {
             biased;
-            outcome = forward(&*self.client.network, node, &forwarded, left) => outcome,
+            outcome = self.forwarder.forward(node, &forwarded, left, total_left) => outcome,
             () = self.led_elsewhere(partition.id, node) => {
                 Err(Refusal::Unavailable("another node leads by now".to_owned()))
             }

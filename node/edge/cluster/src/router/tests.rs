@@ -215,6 +215,25 @@ fn attempts_get_rarer_and_end_with_the_deadline() {
 }
 
 #[test]
+fn a_forwarded_read_is_not_retried_while_large_replies_of_its_node_arrive() {
+    play(async |bench| {
+        let (node, table) = far(bench).await;
+        let item = stator_item::Item::from([("pk".into(), stator_item::Value::String("x".repeat(100_000)))]);
+        let got = Got { item: Some(stator_item::row::item_encoding(&item).into()), read_bytes: 0 };
+        let reply = bytes::Bytes::from(stator_partition::codec::encode_outcome(&Ok(Reply::Got(got))));
+        bench.wires.script([800, 1_600, 2_400].map(|after| Fate::Answered(ms(after), reply.clone())));
+        let outcomes = futures::future::join_all((0..3).map(|_| submit(&node, table, get("a")))).await;
+        assert!(outcomes.iter().all(Result::is_ok));
+        assert_eq!(sent(bench, |to, _| to), [2, 2, 2]);
+
+        // No large reply follows, so a lost read is retried after the usual time.
+        bench.wires.script([Fate::Lost, done()]);
+        let deadline = node.deadline(bench.settings.attempt_max + ms(100));
+        assert_eq!(node.door().submit(table, Token(0), get("a"), Consistency::Strong, deadline).await, Ok(Reply::Done));
+    });
+}
+
+#[test]
 fn an_old_copy_of_the_catalog_decides_no_refusal() {
     play(async |bench| {
         let (node, table) = far(bench).await;
