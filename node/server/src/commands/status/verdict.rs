@@ -90,7 +90,13 @@ impl Verdict {
 
     /// Of a node that waits for its cluster.
     pub fn starting(reason: &str) -> Verdict {
-        let warnings = vec![format!("this node serves nobody before a majority has accepted it: {WITHOUT_MAJORITY}")];
+        // A node that was removed before a renewal of the certificate authority cannot be told so: no node trusts it.
+        let warnings = vec![
+            format!("this node serves nobody before a majority has accepted it: {WITHOUT_MAJORITY}"),
+            "if the other nodes are running, check `stator nodes list` there first: a node that is not listed was \
+             removed, and can rejoin only with an empty directory. Do not run `stator recover` on it"
+                .to_owned(),
+        ];
         Verdict { health: Health::Unavailable, summary: reason.to_owned(), warnings }
     }
 
@@ -227,6 +233,11 @@ fn lags(status: &StatusReply) -> BTreeSet<String> {
 mod tests {
     use super::*;
     use stator_proto::admin::{Partition, Table};
+
+    #[test]
+    fn a_starting_node_without_a_majority_warns_that_it_may_have_been_removed() {
+        assert!(Verdict::starting("no majority").warnings.iter().any(|warning| warning.contains("was removed")));
+    }
 
     /// Of five nodes, with the catalog on 1 to 3 and a table on 3 to 5, after something has happened to them.
     fn verdict(happen: impl FnOnce(&mut StatusReply)) -> String {
