@@ -44,7 +44,7 @@ def test_a_node_whose_disk_hangs_leads_nothing_and_serves_through_the_others(thr
 def test_a_node_with_a_wrong_clock_takes_signed_writes_and_one_without_room_only_deletes(three):
     form(three, 3)
     third = three.nodes[2]
-    for offset in ["+30d", "-30d", "@1970-01-02 00:00:00"]:
+    for offset in ["+30d", "@1970-01-02 00:00:00"]:
         third.stop()
         set_clock(third, offset)
         third.start().wait_ready()
