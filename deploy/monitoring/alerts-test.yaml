@@ -202,3 +202,22 @@ tests:
         eval_time: 6m
         exp_samples:
           - {labels: '{alertname="StatorWorkStalled", severity="ticket", kind="anti_entropy", work="anti-entropy pass over table t"}', value: 1}
+
+  - name: anti-entropy repairs one table, and cannot decide items of another until the operator resolves them
+    interval: 1m
+    input_series:
+      - {series: 'stator_anti_entropy_repaired_items{job="stator", cluster="c", instance="1", table="a"}', values: 7x15}
+      - {series: 'stator_anti_entropy_undecided_items{job="stator", cluster="c", instance="1", table="a"}', values: 0x15}
+      - {series: 'stator_anti_entropy_undecided_items{job="stator", cluster="c", instance="1", table="b"}', values: 0 3x9 0x4}
+      - {series: 'stator_anti_entropy_undecided_items{job="stator", cluster="c", instance="2", table="b"}', values: 0 3x9 0x4}
+    promql_expr_test:
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="StatorRegionsDiffer", severity="ticket", table="b"}', value: 1}
+      - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples: []

@@ -107,3 +107,14 @@ groups:
         annotations:
           summary: "In cluster {{ $labels.cluster }}, {{ $labels.work }} does not advance; stator status says what to do"
           runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorworkstalled
+
+      # Every node of the region that ran the pass reports the same count. Other regions may report none.
+      - alert: StatorRegionsDiffer
+        expr: |
+          max by (cluster, table) (stator_anti_entropy_undecided_items) > 0
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} found {{ $value }} items of {{ $labels.table }} that differ between regions"
+          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorregionsdiffer

@@ -12,6 +12,7 @@ import cluster as clusters
 from region import Region
 from test_backup_commands import stator
 from test_functions import lambda_client
+from test_global_tables import create_replica
 from test_status import create_function
 from test_triggers import STREAM, create_table
 
@@ -53,6 +54,8 @@ def test_every_metric_that_is_named_is_served(tmp_path):
         client, (node,) = cluster.client(), cluster.nodes
         with pytest.raises(ClientError):
             client.describe_table(TableName="orders")
+        create_table(client, "global")
+        create_replica(client, "global", region="eu-west-1")
         create_table(client, "orders", StreamSpecification=STREAM)
         create_function(cluster, "bad")
         stream = client.describe_table(TableName="orders")["Table"]["LatestStreamArn"]
@@ -61,6 +64,7 @@ def test_every_metric_that_is_named_is_served(tmp_path):
         stator(node, "backup", "schedule", "orders")
         for series in ('stator_triggers_failing{function="bad"}', 'stator_consumers_lag_seconds{consumer="triggers"}'):
             clusters.wait_until(lambda: series in node.metrics(), what=series)
+        clusters.wait_until(lambda: "stator_anti_entropy_undecided_items{" in node.metrics(), what="the first pass")
         served = set(re.findall(r"^\w+", node.metrics(), re.MULTILINE))
     finally:
         cluster.kill()
