@@ -325,15 +325,16 @@ struct AcceleratedDoor {
 }
 
 impl AcceleratedDoor {
-    /// What was promised of the table's reads, and whether those of this door are answered from memory.
-    fn promise(&self, table: TableId) -> (Promise, bool) {
+    /// The table's promise, and whether this door answers its reads of that consistency from the cache.
+    fn promise(&self, table: TableId, consistency: Consistency) -> (Promise, bool) {
         let acceleration = Accelerated(&self.accelerator.node.catalog()).table(table);
-        let is_cached = match self.audience {
+        let is_accelerated = match self.audience {
             Audience::Dax => true,
             Audience::Http => acceleration.is_for_http,
             Audience::Statements => false,
         };
-        (acceleration.promise, is_cached)
+        let is_fresh_enough = consistency == Consistency::Eventual || acceleration.promise == Promise::Strong;
+        (acceleration.promise, is_accelerated && is_fresh_enough)
     }
 
     /// Passes a command on by `submit`. Where no leader tells of writes, its items are forgotten when it is answered.
@@ -374,9 +375,8 @@ impl Door for AcceleratedDoor {
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
         let accelerator = &self.accelerator;
-        let (promise, is_answered_here) = self.promise(table);
-        let is_read = matches!(command, Command::Get(_) | Command::Page(_));
-        if is_read && is_answered_here && (consistency == Consistency::Eventual || promise == Promise::Strong) {
+        let (promise, caches_reads) = self.promise(table, consistency);
+        if caches_reads && matches!(command, Command::Get(_) | Command::Page(_)) {
             return Box::pin(accelerator.read(Read { table, token, command, promise }, deadline));
         }
         let submit = |command| accelerator.door.submit(table, token, command, consistency, deadline);
@@ -396,7 +396,8 @@ impl Door for AcceleratedDoor {
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
         let submit = |command| self.accelerator.door.submit_born(table, token, command, birth, deadline);
-        self.pass_on((table, self.promise(table).0), command, submit)
+        let (promise, _) = self.promise(table, Consistency::Strong);
+        self.pass_on((table, promise), command, submit)
     }
 
     fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {
@@ -408,8 +409,8 @@ impl Door for AcceleratedDoor {
     }
 
     fn caches_pages(&self, table: TableId, consistency: Consistency) -> bool {
-        let (promise, is_answered_here) = self.promise(table);
-        is_answered_here && (consistency == Consistency::Eventual || promise == Promise::Strong)
+        let (_, caches_reads) = self.promise(table, consistency);
+        caches_reads
     }
 }
 
