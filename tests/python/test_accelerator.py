@@ -1,7 +1,9 @@
 """Reads over HTTP that are answered from memory: as new as was promised, on every node, also on one that stores nothing."""
 
 import subprocess
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import cluster as clusters
 import pytest
@@ -140,6 +142,34 @@ def test_a_consistent_read_asks_the_partition_where_memory_may_be_old(beside, ta
     put(clients[0], table, 1, 2)
     assert [get(client, table, 1) for client in clients] == [2, 1, 1]
     assert [get(client, table, 1, ConsistentRead=True) for client in clients] == [2] * 3
+
+
+def test_under_dax_a_node_sees_its_own_transactions_despite_concurrent_reads(beside, table):
+    client, other, done = beside.client(), f"{table}-other", threading.Event()
+    # With two tables the transaction has two phases, and a read can come between them.
+    create_table(client, other)
+    assert accelerate(beside, table, "--promise", "dax").returncode == 0
+    listed = {"name": table, "promise": "dax", "for_http": True}
+    wait_until(lambda: listed in beside.nodes[0].ask("tables", "list"), what="the promise")
+    put(client, table, 1, 0)
+    warm(beside, table, [client])
+
+    def keep_reading(reader):
+        while not done.is_set():
+            get(reader, table, 1)
+
+    with ThreadPoolExecutor() as pool:
+        reading = pool.submit(keep_reading, beside.client())
+        try:
+            for value in range(1, 31):
+                item = {"h": {"S": "a"}, "r": {"N": "1"}, "v": {"N": str(value)}}
+                # The first item's partition decides the transaction, so the cached item is only prepared at first.
+                puts = [{"Put": {"TableName": name, "Item": item}} for name in (other, table)]
+                client.transact_write_items(TransactItems=puts)
+                assert get(client, table, 1) == value
+        finally:
+            done.set()
+        reading.result()
 
 
 def test_partiql_reads_bypass_the_cache_and_its_writes_invalidate_items(beside, table):
