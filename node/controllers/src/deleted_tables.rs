@@ -76,12 +76,11 @@ impl DeletedTables {
         for chunk in unknown.chunks(CONCURRENCY) {
             let answers = join_all(chunk.iter().map(|table| has_records(&self.node, table))).await;
             for (table, answer) in chunk.iter().zip(answers) {
-                // A partition that does not answer may have records.
-                self.has_records.insert(table.id, answer.unwrap_or(true));
+                self.has_records.extend(answer.ok().map(|has_records| (table.id, has_records)));
             }
         }
-        // The sort is stable, so the oldest stay first among equals.
-        tables.sort_by_key(|table| self.has_records.get(&table.id).copied());
+        // A table that did not answer may have records. The sort is stable, so the oldest stay first among equals.
+        tables.sort_by_key(|table| self.has_records.get(&table.id).copied().unwrap_or(true));
         tables.truncate(count);
         tables
     }
