@@ -240,6 +240,8 @@ schedules! {
     FORKS = "forks", archive::forks;
     /// A cluster that was copied while a chain was beginning finds the manifest or the segments of the original.
     CHAIN_BEGUN_TWICE = "chain-begun-twice", archive::chain_begun_twice;
+    /// A chain breaks at its quota, and expires with a backup that only another history knows.
+    UNKNOWN_BACKUP = "unknown-backup", archive::unknown_backup;
     /// The recovery period passes three times over.
     RETENTION = "retention", archive::retention;
     /// A schedule of backups meets a store that is away and a node that dies.

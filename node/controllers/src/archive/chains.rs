@@ -3,7 +3,7 @@
 use super::Shared;
 use crate::{job::Job, lifecycle::tell_all};
 use stator_archive::{File, Folder, Manifest, Part};
-use stator_backups::{ArchiveError, is_shared};
+use stator_backups::ArchiveError;
 use stator_catalog::{
     Catalog, TableDescription, TableStatus,
     archive::{
@@ -120,7 +120,7 @@ impl Chains {
                 ChainChange::Released
             }
             Step::Drop => ChainChange::Drop { now_ms },
-            Step::Delete if is_shared(&catalog.archive, chain) => {
+            Step::Delete if archive.is_chain_shared(catalog, chain).await? => {
                 tracing::info!(
                     folder = folder.data(),
                     "the files of an expired chain stay, as another history may need them"

@@ -11,7 +11,10 @@
 use crate::{Archive, ArchiveError, ChainKey, histories::mark_diverged};
 use futures::future::{try_join, try_join_all};
 use stator_archive::{Folder, ItemChange, Segment};
-use stator_catalog::archive::{Chain, ChainChange, ChainId, Inventory, RECOVERED};
+use stator_catalog::{
+    Catalog,
+    archive::{Chain, ChainChange, ChainId, Inventory, RECOVERED},
+};
 use stator_changelog::SequenceNumber;
 use stator_cluster::Consistency;
 use stator_item::{PartitionId, TableId, Token};
@@ -39,9 +42,9 @@ const DIVERGED: &str = "the archive has changes that this cluster has not made (
 /// The failure of a chain that another history has deleted, or that was lost while the cluster was down.
 const MISSING: &str = "its files are not in the archive any more. Backups may be lost too: run `stator archive verify`";
 
-/// Whether another history of the cluster may need the chain's files, so that they must stay when the chain expires.
-/// That history may have backups in a chain that was never compared, and a longer recovery period.
-pub fn is_shared(inventory: &Inventory, chain: &Chain) -> bool {
+/// Whether the catalog knows of another history that may need the chain's files. That history may have backups in a
+/// chain that was never compared, and a longer recovery period.
+fn is_shared(inventory: &Inventory, chain: &Chain) -> bool {
     matches!(chain.failure.as_deref(), Some(DIVERGED | FORKED | RECOVERED))
         || inventory.chains_of(chain.table).any(|later| later.id > chain.id && has_diverged(later))
 }
@@ -136,6 +139,21 @@ impl Archive {
         self.store.objects.delete(&key).await?;
         mark_fork(self, chain).await?;
         Err(ArchiveError::NotYet("another chain takes over"))
+    }
+
+    /// Whether the chain's files must stay when it expires, because another history of the cluster may need them.
+    pub async fn is_chain_shared(&self, catalog: &Catalog, chain: &Chain) -> Result<bool, ArchiveError> {
+        if is_shared(&catalog.archive, chain) {
+            return Ok(true);
+        }
+        if chain.failure.is_none() {
+            return Ok(false);
+        }
+        // A chain that broke for another reason may never have been compared. Unknown backups then show the other history.
+        let folder = Folder::from(chain);
+        let backups = catalog.archive.backups_of(chain.id).map(|backup| Some(backup.id));
+        let known: BTreeSet<String> = backups.chain([None]).map(|backup| folder.manifest(backup)).collect();
+        Ok(self.store.list(&folder.manifests()).await?.iter().any(|manifest| !known.contains(&manifest.key)))
     }
 
     /// Fails if the files of a broken chain may have another history than this cluster's.

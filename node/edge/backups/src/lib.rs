@@ -28,7 +28,7 @@ mod survey;
 pub use archive::{Archive, ArchiveParts, OtherArchives};
 pub use drill::Comparison;
 pub use error::ArchiveError;
-pub use fork::{has_diverged, is_shared};
+pub use fork::has_diverged;
 pub use histories::{ChainSpan, DIVERGED_MARKERS, Histories};
 pub use lease::Lease;
 pub use loader::Loader;

@@ -4,7 +4,9 @@ use crate::{Archive, ArchiveError};
 use stator_archive::Folder;
 use stator_catalog::{
     Catalog, CatalogRefusal, Outcome, TableDescription, TableSpec,
-    archive::{ArchiveChange, ArchiveRefusal, Backup, BackupState, Restore, RestoreChange, RestoreSource, Window},
+    archive::{
+        ArchiveChange, ArchiveRefusal, Backup, BackupChange, BackupState, Restore, RestoreChange, RestoreSource, Window,
+    },
     loading::NewTable,
 };
 use stator_cluster::ChangeError;
@@ -16,8 +18,10 @@ use std::sync::Arc;
 type Begun = (Arc<TableDescription>, Restore);
 
 impl Archive {
-    /// CreateBackup. The backup has every write that was acknowledged before, and none that is begun after the answer. If the table cannot be
-    /// cut in time, as a partition has no leader, its moment is a later one.
+    /// CreateBackup. The backup has every write that was acknowledged before, and none that is begun after the answer.
+    ///
+    /// # Errors
+    /// [`ArchiveError::NotYet`] if the table cannot be cut in time, for example because a partition has no leader.
     pub async fn create_backup(&self, table: &str, name: &str) -> Result<Arc<Backup>, ArchiveError> {
         self.check_encryption()?;
         self.check_not_leased()?;
@@ -28,7 +32,13 @@ impl Archive {
         };
         let waits = |backup: &Arc<Backup>| backup.state == BackupState::Creating && backup.moment.is_none();
         self.tables.becomes(&|catalog| !catalog.archive.backup(id).is_some_and(waits), self.deadline()).await;
-        self.tables.catalog().archive.backup(id).cloned().ok_or_else(|| refused(ArchiveRefusal::NoSuchBackup))
+        let backup = self.tables.catalog().archive.backup(id).cloned();
+        if backup.as_ref().is_some_and(waits) {
+            // A later moment could include the very writes that the caller wants to be able to undo.
+            self.change(ArchiveChange::Backup(id, BackupChange::Delete)).await?;
+            return Err(ArchiveError::NotYet("not all partitions of the table answer, so no backup was made"));
+        }
+        backup.ok_or_else(|| refused(ArchiveRefusal::NoSuchBackup))
     }
 
     /// UpdateContinuousBackups; `None` disables. Returns when the table's window has begun, or after some seconds.

@@ -102,7 +102,8 @@ impl Store {
                 }
                 found => found?,
             };
-            let Some(found) = found else { continue };
+            // On a file system that ignores case, the folder also has the tables whose names differ only in case.
+            let Some(found) = found.filter(|found| found.manifest.table.name == table) else { continue };
             damage = found.gap.clone().or(damage);
             let is_better = match wanted {
                 Wanted::At(at_ms) => (found.from_ms..=found.until_ms).contains(at_ms),

@@ -9,7 +9,7 @@ mod story;
 
 pub(super) use chains::{ending_while_away, quota, restore_at_roll_over, retention, roll_over, scheduled_backups};
 pub(super) use files::{dying_bulk_puts, dying_exporter, dying_importer, failing_bucket};
-pub(super) use segments::{chain_begun_twice, forks, full_segment, segments};
+pub(super) use segments::{chain_begun_twice, forks, full_segment, segments, unknown_backup};
 
 use super::{
     Played,

@@ -178,6 +178,7 @@ impl Inventory {
         id: JobId,
         change: BackupChange,
         format: u32,
+        now_ms: u64,
     ) -> Result<Outcome, ArchiveRefusal> {
         let Some(before) = self.backups.get(&id).cloned() else {
             return if change == BackupChange::Delete {
@@ -197,6 +198,11 @@ impl Inventory {
                 if before.moment.is_some() || format < SAFEGUARDS_FORMAT =>
             {
                 backup.state = BackupState::Available;
+                // An outage of the archive may have used up the period. A delay of less than a day is ignored.
+                if backup.kind == BackupKind::System && format >= KEEP_BACKUPS_FORMAT {
+                    let kept_ms = u64::from(RECOVERY_DAYS_MAX - 1) * DAY_MS;
+                    backup.expires_ms = backup.expires_ms.max(Some(now_ms.saturating_add(kept_ms)));
+                }
             }
             (BackupChange::Delete, BackupState::Deleted) => return Err(ArchiveRefusal::NoSuchBackup),
             // One that is not whole yet may be deleted: its table waits for it, and the archive may be gone for good.

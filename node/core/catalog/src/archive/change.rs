@@ -139,8 +139,8 @@ impl ArchiveChange {
             }
             ArchiveChange::Chain(table, id, change) => Ok(change_chain(catalog, (table, id), change, at)),
             ArchiveChange::Backup(id, change) => {
-                let format = catalog.format;
-                Ok(inventory(catalog).change_backup(id, change, format)?)
+                let (format, now_ms) = (catalog.format, retained_from_ms(catalog, at.now_ms));
+                Ok(inventory(catalog).change_backup(id, change, format, now_ms)?)
             }
             ArchiveChange::Restore(change) => change.make(catalog, at),
             ArchiveChange::Clock(change) => Ok(change.make(catalog)),

@@ -2,6 +2,7 @@
 
 use super::story::{KEYS, Story, Told, ensure, same, small, tell};
 use crate::{
+    archive::FELL_BEHIND,
     schedules::{
         Played,
         asking::done,
@@ -14,7 +15,10 @@ use serde_json::json;
 use stator_api::Operation as Api;
 use stator_archive::{Folder, ItemChange, Keyring, Manifest, Segment, encode_changes};
 use stator_backups::{ChainKey, Settings, Store, has_diverged};
-use stator_catalog::archive::Chain;
+use stator_catalog::{
+    JobId,
+    archive::{ArchiveChange, Chain, ChainChange},
+};
 use stator_cluster::Consistency;
 use stator_item::{PartitionId, Token};
 use stator_partition::archive::{LogProgress, ReadChanges};
@@ -339,5 +343,24 @@ pub(in crate::schedules) fn chain_begun_twice(seed: u64) -> Played {
             files.delete_remaining(story).await?;
         }
         Ok(())
+    })
+}
+
+pub(in crate::schedules) fn unknown_backup(seed: u64) -> Played {
+    tell(seed, small(), async |story| {
+        story.recover().await?;
+        let files = Files::of(story);
+        let unknown = files.folder.manifest(Some(JobId::default()));
+        files.store.objects.put(&unknown, "{}".into()).await.map_err(|error| error.to_string())?;
+        let node = story.stage.cluster.node(HOLDERS[0]).ok_or("it is down")?;
+        let broken = ArchiveChange::Chain(
+            story.stage.table,
+            files.chain.id,
+            ChainChange::Break { reason: FELL_BEHIND.to_owned() },
+        );
+        node.change(broken.into(), node.deadline(AMPLE)).await.map_err(|error| error.to_string())?;
+        end_all_chains(story).await?;
+        ensure(files.keys(story).contains(&unknown), || "the backup of the other history is deleted".to_owned())?;
+        files.delete_remaining(story).await
     })
 }

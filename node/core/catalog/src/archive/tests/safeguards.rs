@@ -362,3 +362,18 @@ fn a_deleted_table_waits_for_its_last_backup_however_often_the_copy_fails() {
         assert_eq!(world.catalog.archive.is_writing(world.table), is_waiting);
     }
 }
+
+#[test]
+fn a_last_backup_that_completes_after_a_long_outage_does_not_expire_at_once() {
+    let mut world = World::new();
+    world.catalog.format = KEEP_BACKUPS_FORMAT;
+    world.recover(Some(1));
+    world.copy();
+    world.step(Change::DeleteTable { name: "music".into() }).unwrap();
+    let last = JobId { created_ms: world.now_ms, number: 0 };
+    world.now_ms += 40 * DAY_MS;
+    for change in [BackupChange::Cut(Moment::default()), BackupChange::Stored] {
+        world.step(ArchiveChange::Backup(last, change)).unwrap();
+    }
+    assert_eq!(world.catalog.archive.backups[&last].expires_ms, Some(world.now_ms + 34 * DAY_MS));
+}
