@@ -10,6 +10,7 @@ mod frame;
 pub mod fuzz;
 mod index;
 mod keeper;
+mod marker;
 mod reclaim;
 mod record;
 mod recover;

@@ -11,6 +11,7 @@
 use super::{
     frame::{self, FRAME_HEADER_BYTES, FrameHeader, SEGMENT_HEADER_BYTES, SegmentHeader},
     index::{Index, Segment},
+    marker,
     record::{self, Change, Replayed},
     replica_index::Location,
     segment,
@@ -51,6 +52,8 @@ impl Recovered {
 pub(crate) fn recover(directory: &Path) -> Result<Recovered, DiskError> {
     let mut recovered = Recovered { next_batch: 1, ..Recovered::default() };
     let segments = segment::list(directory)?;
+    marker::check(directory, &segments)?;
+    segment::remove_prepared(directory)?;
     for (position, (number, path)) in segments.iter().enumerate() {
         let (file, segment::Contents { bytes, hole_at }) =
             segment::read(path).map_err(|error| file_error("read a log segment", path, &error))?;

@@ -2,7 +2,10 @@
 //!
 //! A file gets its name only after its header is durable, so one with a name and a bad header is damaged.
 
-use super::frame::{SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::{
+    frame::{SEGMENT_HEADER_BYTES, SegmentHeader},
+    marker::Marker,
+};
 use crate::error::{file_error, io_error};
 use rustix::fs::{FallocateFlags, SeekFrom, seek};
 use stator_environment::DiskError;
@@ -47,18 +50,31 @@ pub(crate) fn begin(
     prepared.file.sync_all().map_err(|error| failed(&error))?;
     fs::rename(directory.join(PREPARED), &path).map_err(|error| failed(&error))?;
     sync_directory(directory)?;
+    Marker::Newest.set(directory, header.number)?;
     Ok(path)
 }
 
 /// Removes a segment for good. Does no harm when it is called again.
 pub(crate) fn remove(directory: &Path, path: &Path) -> Result<(), DiskError> {
+    if let Some((oldest, _)) = list(directory)?.into_iter().find(|(_, other)| other != path) {
+        Marker::Oldest.set(directory, oldest)?;
+    }
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error("remove a log segment", path, &error)),
         _ => sync_directory(directory),
     }
 }
 
-/// The segments of a directory by number. A file that was prepared and never begun is removed.
+/// Removes a file that an earlier process prepared and never began.
+pub(crate) fn remove_prepared(directory: &Path) -> Result<(), DiskError> {
+    let path = directory.join(PREPARED);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error("remove a log segment", &path, &error)),
+        _ => Ok(()),
+    }
+}
+
+/// The segments of a directory by number.
 pub(crate) fn list(directory: &Path) -> Result<Vec<(u32, PathBuf)>, DiskError> {
     let failed = |error: io::Error| file_error("list the log segments", directory, &error);
     let mut segments = Vec::new();
@@ -66,9 +82,6 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<(u32, PathBuf)>, DiskError> {
         let entry = entry.map_err(failed)?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        if name == PREPARED {
-            fs::remove_file(entry.path()).map_err(failed)?;
-        }
         let number = name.strip_suffix(".log").and_then(|digits| u32::from_str_radix(digits, 16).ok());
         segments.extend(number.map(|number| (number, entry.path())));
     }
@@ -123,7 +136,7 @@ pub(crate) fn sync_directory(directory: &Path) -> Result<(), DiskError> {
         .map_err(|error| file_error("sync a directory", directory, &error))
 }
 
-fn path(directory: &Path, number: u32) -> PathBuf {
+pub(crate) fn path(directory: &Path, number: u32) -> PathBuf {
     directory.join(format!("{number:08x}.log"))
 }
 

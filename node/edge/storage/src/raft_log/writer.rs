@@ -5,6 +5,7 @@ use super::{
     frame::{self, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader},
     index::{Run, Segment},
     keeper::Keeper,
+    marker::Marker,
     record::Change,
     recover::{Recovered, location},
     replica_index::Location,
@@ -75,6 +76,8 @@ impl Writer {
         };
         let header =
             SegmentHeader { number: last_header.map_or(0, |header| header.number) + 1, salt, first_batch: next_batch };
+        // Before the new segment makes the newest marker current: an earlier release may have left both behind.
+        Marker::Oldest.set(directory, index.segments.keys().next().copied().unwrap_or(header.number))?;
         let mut keeper = Keeper::start(directory.to_owned())
             .map_err(|error| crate::error::file_error("start the log's keeper", directory, &error))?;
         shared.state.lock().index = index;

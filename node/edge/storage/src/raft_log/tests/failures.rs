@@ -28,6 +28,43 @@ fn a_segment_of_another_log_or_under_another_name_is_damage() {
 }
 
 #[test]
+fn opening_without_the_oldest_or_newest_segment_fails_until_it_is_put_back() {
+    for name in [FIRST, "00000003.log"] {
+        let directory = three_segments();
+        let (path, aside) = (directory.path().join(name), directory.path().join("aside"));
+        fs::rename(&path, &aside).expect("moved away");
+        for _ in 0..2 {
+            let opened = FileLog::open(directory.path(), &small(), LogMetrics::default());
+            assert!(matches!(opened, Err(DiskError::Damaged(reason)) if reason.contains(name)), "{name}");
+        }
+        fs::rename(&aside, &path).expect("moved back");
+        assert_eq!(open(directory.path()).read(QUIET, 1, 10, usize::MAX).expect("readable"), entries(1, 9, 1100));
+    }
+}
+
+#[test]
+fn removing_a_segment_moves_the_oldest_marker_to_the_next_one() {
+    let directory = three_segments();
+    segment::remove(directory.path(), &directory.path().join(FIRST)).expect("removed");
+    assert!(recover::recover(directory.path()).is_ok());
+    fs::remove_file(directory.path().join("00000002.log")).expect("removed");
+    assert!(matches!(recovered(directory.path()), Err(DiskError::Damaged(_))));
+}
+
+/// An earlier release begins and removes segments, but neither creates nor moves the markers.
+#[test]
+fn opening_with_outdated_or_absent_markers_succeeds_and_updates_them() {
+    for outdated in ["newest-00000002", "no-marker"] {
+        let directory = three_segments();
+        let path = directory.path();
+        fs::rename(path.join("newest-00000003"), path.join(outdated)).expect("renamed");
+        fs::remove_file(path.join(FIRST)).expect("removed");
+        assert_eq!(open(path).state(QUIET).last, Some(9));
+        assert!(path.join("oldest-00000002").exists() && path.join("newest-00000004").exists(), "{outdated}");
+    }
+}
+
+#[test]
 fn an_old_batch_behind_the_last_one_is_not_replayed() {
     let (segment, batches) = sample();
     let first_vote = &segment[SEGMENT_HEADER_BYTES..batches[0].0];
