@@ -4,8 +4,9 @@ use crate::cluster::Cluster;
 use parking_lot::Mutex;
 use stator_archive::{
     Folder,
-    layout::{CLAIM, LEASE},
+    layout::{CLAIM, LEASE, MANIFESTS},
 };
+use stator_backups::Settings;
 use stator_catalog::{
     Catalog, TableStatus,
     archive::{BackupState, ChainState},
@@ -90,6 +91,14 @@ fn files_of_forgotten_chains(cluster: &Cluster, catalog: &Catalog) -> Vec<String
     let folders = catalog.archive.chains.values().map(|chain| Folder::from(&**chain));
     let mut prefixes: Vec<String> = folders.flat_map(|folder| [folder.data(), folder.manifests()]).collect();
     prefixes.push(stator_backups::DIVERGED_MARKERS.to_owned());
+    // A chain that broke at its quota keeps its files if a backup's manifest was stored, but not recorded, before that.
+    if cluster.stores.setup.lock().settings.unstored_bytes_max < Settings::default().unstored_bytes_max {
+        for key in cluster.stores.listed_keys() {
+            if let Some((folder, _)) = key.strip_prefix(MANIFESTS).and_then(|key| key.split_once("backup-")) {
+                prefixes.extend([format!("{MANIFESTS}{folder}"), format!("data/{folder}")]);
+            }
+        }
+    }
     let is_known = |key: &String| key == CLAIM || key == LEASE || prefixes.iter().any(|prefix| key.starts_with(prefix));
     let unknown = cluster.stores.listed_keys().into_iter().filter(|key| !is_known(key));
     unknown.map(|key| format!("{key} belongs to no chain")).collect()

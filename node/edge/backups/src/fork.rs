@@ -13,7 +13,7 @@ use futures::future::{try_join, try_join_all};
 use stator_archive::{Folder, ItemChange, Segment};
 use stator_catalog::{
     Catalog,
-    archive::{Chain, ChainChange, ChainId, Inventory, RECOVERED},
+    archive::{BackupState, Chain, ChainChange, ChainId, Inventory, RECOVERED},
 };
 use stator_changelog::SequenceNumber;
 use stator_cluster::Consistency;
@@ -151,7 +151,9 @@ impl Archive {
         }
         // A chain that broke for another reason may never have been compared. Unknown backups then show the other history.
         let folder = Folder::from(chain);
-        let backups = catalog.archive.backups_of(chain.id).map(|backup| Some(backup.id));
+        // The other history may have completed a backup that has failed here.
+        let own = catalog.archive.backups_of(chain.id).filter(|backup| !matches!(backup.state, BackupState::Failed(_)));
+        let backups = own.map(|backup| Some(backup.id));
         let known: BTreeSet<String> = backups.chain([None]).map(|backup| folder.manifest(backup)).collect();
         Ok(self.store.list(&folder.manifests()).await?.iter().any(|manifest| !known.contains(&manifest.key)))
     }

@@ -114,8 +114,12 @@ impl ExportTable {
     }
 
     /// Lets the export begin at `EarliestRestorableDateTime`, which is told as a little before `earliest_ms`.
-    pub fn fit_into_window(&mut self, earliest_ms: u64) {
+    ///
+    /// `follows_gap`: the table had an earlier window. An incremental export may then continue one of that window, so
+    /// its start is not moved: it would miss the changes in between.
+    pub fn fit_into_window(&mut self, earliest_ms: u64, follows_gap: bool) {
         let begin_ms = match &mut self.request.incremental {
+            Some(_) if follows_gap => None,
             Some(incremental) => Some(&mut incremental.from_ms),
             None => self.request.time_ms.as_mut(),
         };

@@ -16,8 +16,10 @@ pub(super) async fn start(handler: &mut OperationHandler<'_>) -> Result<(), ApiE
     if let Some(table) = handler.find_table(&input.table).await? {
         input.check(&table)?;
         know_recovery(handler, &table).await?;
-        if let Some(earliest_ms) = handler.gateway.tables.catalog().archive.earliest_ms(table.id, cut_ms) {
-            input.fit_into_window(earliest_ms);
+        let inventory = handler.gateway.tables.catalog().archive.clone();
+        if let Some(earliest_ms) = inventory.earliest_ms(table.id, cut_ms) {
+            let follows_gap = inventory.chains_of(table.id).any(|chain| chain.is_continuous && chain.failure.is_some());
+            input.fit_into_window(earliest_ms, follows_gap);
             handler.archive()?.check_not_leased().map_err(|error| refusal(handler, error, ""))?;
             let detected = ClockSkews(handler.archive()?).detect(table.id).await;
             detected.map_err(|error| refusal(handler, error, ""))?;

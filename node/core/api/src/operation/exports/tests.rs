@@ -62,10 +62,19 @@ fn what_cannot_be_exported_is_refused_at_once() {
 }
 
 #[test]
+fn an_incremental_export_after_a_gap_keeps_its_start() {
+    let period = json!({"ExportFromTime": 7.0, "ExportToTime": 1_000});
+    let members = json!({"ExportType": "INCREMENTAL_EXPORT", "IncrementalExportSpecification": period});
+    let mut input = ExportTable::parse(&body(members)).unwrap();
+    input.fit_into_window(7_500, true);
+    assert_eq!(input.request.incremental.map(|incremental| incremental.from_ms), Some(7_000));
+}
+
+#[test]
 fn the_second_in_which_the_window_begins_is_inside() {
     let times = |members: Json| {
         let mut input = ExportTable::parse(&body(members)).unwrap();
-        input.fit_into_window(7_500);
+        input.fit_into_window(7_500, false);
         (input.request.incremental.map(|incremental| incremental.from_ms), input.request.time_ms)
     };
     assert_eq!(times(json!({})), (None, None));
