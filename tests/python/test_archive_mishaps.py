@@ -112,7 +112,6 @@ def test_a_copy_of_a_cluster_writes_and_deletes_nothing_until_the_original_stops
     wait_until(lambda: FORKED in warnings(clone), 400, "the takeover")
 
 
-@pytest.mark.slow
 def test_starting_an_older_copy_leaves_the_later_history_restorable(start, tmp_path):
     archive = tmp_path / "archive"
     node, client = start()

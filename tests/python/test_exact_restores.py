@@ -117,7 +117,6 @@ def regions(tmp_path):
             region.cluster.kill()
 
 
-@pytest.mark.slow
 def test_a_drill_of_a_global_table_excuses_late_arrivals_and_finds_missing_items(regions):
     home, away = regions
     client, of_away = (region.cluster.client(attempts_max=10) for region in regions)

@@ -17,6 +17,7 @@ from region import Region
 from test_accelerator import accelerate, get, hits, put
 from test_backup_commands import a_moment, back_up, stator
 from test_backups import BY_G, TYPES, fill, item, items, recover
+from test_export import command as export, in_folder
 from test_functions import lambda_client
 from test_global_table_safety import replicate, wait_active
 from test_global_tables import AWAY
@@ -171,6 +172,23 @@ def test_a_restore_to_a_time_before_expiry_has_the_expired_items(request, home, 
     assert items(client, restore_to(home.node, table_name, before_expiry)) == written
     stator(home.node, "restore", table_name, "--to", f"{table_name}-latest")
     assert items(client, f"{table_name}-latest") == []
+
+
+def test_an_incremental_export_of_a_global_table_has_the_expiries_of_its_period(home, away, client, table_name, tmp_path):
+    create_table(client, table_name)
+    replicate(client, table_name)
+    recover(client, table_name)
+    back_up(home.node, table_name)
+    written = [item(number, **expired()) for number in range(5)]
+    for one in written:
+        client.put_item(TableName=table_name, Item=one)
+    before_expiry = a_moment()
+    enable_ttl(client, table_name)
+    wait_until(lambda: not items(client, table_name), 60, "the expiry of all items")
+
+    period = ["--from", before_expiry.isoformat(), "--time", a_moment().isoformat()]
+    records = in_folder(tmp_path, export(home.node, table_name, "--to", tmp_path, *period)).records()
+    assert [sorted(record) for record in records] == [["Keys", "Metadata", "OldImage"]] * len(written)
 
 
 def test_a_policy_guards_the_ttl_setting_but_does_not_stop_expiry(client, table):

@@ -3,8 +3,6 @@
 import subprocess
 from contextlib import ExitStack, contextmanager
 
-import pytest
-
 import cluster as clusters
 from cluster import wait_until
 from region import Region
@@ -33,7 +31,6 @@ def output_of(node, output, *words):
         process.wait()
 
 
-@pytest.mark.slow
 def test_a_node_without_an_archive_degrades_the_cluster_and_a_waiting_backup_names_it(tmp_path):
     cluster = clusters.three_nodes(tmp_path, "--partitions", "6")
     for node in cluster.nodes[:2]:
@@ -67,7 +64,6 @@ def test_a_restore_on_a_full_disk_says_why_it_waits(tmp_path):
         cluster.kill()
 
 
-@pytest.mark.slow
 def test_a_failed_replica_and_an_unreachable_region_degrade_the_cluster(tmp_path):
     (tmp_path / "away").mkdir()
     home, away = Region(tmp_path, "us-east-1", nodes=3), Region(tmp_path / "away", "eu-west-1")
