@@ -24,10 +24,12 @@ pub fn data_bytes(file: &Path) -> u64 {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1)
 }
 
-/// Takes the last bytes of what was written away, and all behind them.
+/// Zeroes the last `bytes` written bytes and keeps the length, as an interrupted write to a preallocated file does.
 pub fn cut_off(file: &Path, bytes: u64) {
     let end = data_bytes(file).checked_sub(bytes).expect("so much was written");
-    OpenOptions::new().write(true).open(file).and_then(|file| file.set_len(end)).expect("writable");
+    let file = OpenOptions::new().write(true).open(file).expect("it is there");
+    let length = file.metadata().expect("it has a length").len();
+    file.set_len(end).and_then(|()| file.set_len(length)).expect("writable");
 }
 
 /// Changes one byte.

@@ -24,6 +24,9 @@ pub(crate) struct SegmentHeader {
     pub salt: u32,
     /// The batch that the first frame holds. All before it were durable when this segment was begun.
     pub first_batch: u64,
+    /// The durable length of the file before its first frame was written. 0 if the file grows with each write: on a
+    /// file system without `fallocate`, or in segments of earlier releases, which ignore this field.
+    pub reserved_bytes: u64,
 }
 
 impl SegmentHeader {
@@ -34,6 +37,7 @@ impl SegmentHeader {
         bytes[12..16].copy_from_slice(&self.salt.to_le_bytes());
         bytes[16..20].copy_from_slice(&self.number.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.first_batch.to_le_bytes());
+        bytes[32..40].copy_from_slice(&self.reserved_bytes.to_le_bytes());
         let checksum = crc32c::crc32c(&bytes[..60]);
         bytes[60..].copy_from_slice(&checksum.to_le_bytes());
         bytes
@@ -52,7 +56,12 @@ impl SegmentHeader {
             );
             return Err(DiskError::Failed { action: "open the Raft log", reason });
         }
-        Ok(SegmentHeader { number: u32_at(header, 16), salt: u32_at(header, 12), first_batch: u64_at(header, 24) })
+        Ok(SegmentHeader {
+            number: u32_at(header, 16),
+            salt: u32_at(header, 12),
+            first_batch: u64_at(header, 24),
+            reserved_bytes: u64_at(header, 32),
+        })
     }
 }
 
@@ -120,6 +129,16 @@ pub(crate) fn proves_durable(bytes: &[u8], salt: u32, batch: u64) -> bool {
         rest = &rest[ALIGNMENT..];
     }
     false
+}
+
+/// Whether `segment`, whose valid frames end at `end`, stops in the middle of a frame.
+pub(crate) fn ends_inside_frame(segment: &[u8], end: usize, salt: u32) -> bool {
+    let rest = segment.get(end..).unwrap_or_default();
+    match FrameHeader::decode(rest, salt) {
+        Some(header) => header.frame_bytes() > rest.len(),
+        None if rest.is_empty() => !end.is_multiple_of(ALIGNMENT),
+        None => rest.len() < FRAME_HEADER_BYTES && rest.iter().any(|byte| *byte != 0),
+    }
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {

@@ -76,6 +76,7 @@ pub(crate) fn recover(directory: &Path) -> Result<Recovered, DiskError> {
         // The others were closed before the next one was begun. What is unreadable in them stays, as evidence: the next
         // header will not fit.
         if position + 1 == segments.len() {
+            check_length(header, &bytes, path, end)?;
             if bytes.get(end..hole_at).unwrap_or_default().iter().any(|byte| *byte != 0) {
                 check_tail(&recovered, header, &bytes[end..], path, end)?;
             }
@@ -161,6 +162,21 @@ fn replay_record(index: &mut Index, segment: u32, body_at: usize, replica: Repli
 pub(crate) fn location(segment: u32, offset: usize, bytes: usize) -> Location {
     let fits = |count: usize| u32::try_from(count).expect("a segment is smaller than 4 GB");
     Location { segment, offset: fits(offset), bytes: fits(bytes) }
+}
+
+/// A crash does not shorten a preallocated file, so a short one may have lost acknowledged batches.
+///
+/// The exception is `segment::close`, which shortens the newest segment before the next one exists. It always cuts
+/// between two frames, so only a file that ends inside a frame is refused.
+fn check_length(header: SegmentHeader, bytes: &[u8], path: &Path, end: usize) -> Result<(), DiskError> {
+    if (bytes.len() as u64) < header.reserved_bytes && frame::ends_inside_frame(bytes, end, header.salt) {
+        return Err(DiskError::Damaged(format!(
+            "log segment {} is truncated at byte {}: put the complete file back, or replace this node",
+            path.display(),
+            bytes.len()
+        )));
+    }
+    Ok(())
 }
 
 /// What stands behind the last good frame of the last segment must be what an unfinished write left.

@@ -34,11 +34,11 @@ pub(crate) fn prepare(directory: &Path, capacity: u64) -> Result<Prepared, DiskE
     Ok(Prepared { file, capacity })
 }
 
-/// Makes the prepared file a segment of the log, with at least `capacity` bytes.
+/// Makes the prepared file a segment of the log, with at least `capacity` bytes. Sets `header.reserved_bytes`.
 pub(crate) fn begin(
     directory: &Path,
     prepared: &Prepared,
-    header: SegmentHeader,
+    mut header: SegmentHeader,
     capacity: u64,
 ) -> Result<PathBuf, DiskError> {
     let path = path(directory, header.number);
@@ -46,6 +46,7 @@ pub(crate) fn begin(
     if capacity > prepared.capacity {
         reserve(&prepared.file, capacity).map_err(|error| failed(&error))?;
     }
+    header.reserved_bytes = prepared.file.metadata().map_err(|error| failed(&error))?.len();
     prepared.file.write_all_at(&header.encode(), 0).map_err(|error| failed(&error))?;
     prepared.file.sync_all().map_err(|error| failed(&error))?;
     fs::rename(directory.join(PREPARED), &path).map_err(|error| failed(&error))?;

@@ -7,6 +7,7 @@ use super::{
     *,
 };
 use crate::settings::Durability;
+use failures::with_reserved_bytes;
 use prometheus_client::registry::Registry;
 use std::{
     fs,
@@ -118,7 +119,9 @@ fn directory_with(segment: &[u8]) -> TempDir {
 
 #[test]
 fn a_log_cut_anywhere_opens_with_the_whole_batches_before() {
+    // Without preallocation, a crash can leave a file of any length.
     let (segment, batches) = sample();
+    let segment = with_reserved_bytes(segment, 0);
     for cut in SEGMENT_HEADER_BYTES..=segment.len() {
         let expected = batches.iter().rev().find(|(end, _)| *end <= cut);
         let expected = expected.map(|(_, picture)| picture.clone()).unwrap_or_default();

@@ -74,8 +74,12 @@ impl Writer {
             Some(header) => header.salt,
             None => random_salt()?,
         };
-        let header =
-            SegmentHeader { number: last_header.map_or(0, |header| header.number) + 1, salt, first_batch: next_batch };
+        let header = SegmentHeader {
+            number: last_header.map_or(0, |header| header.number) + 1,
+            salt,
+            first_batch: next_batch,
+            reserved_bytes: 0,
+        };
         // Before the new segment makes the newest marker current: an earlier release may have left both behind.
         Marker::Oldest.set(directory, index.segments.keys().next().copied().unwrap_or(header.number))?;
         let mut keeper = Keeper::start(directory.to_owned())
@@ -195,7 +199,12 @@ impl Writer {
         }
         self.sync()?;
         segment::close(&self.active.file, self.active.offset)?;
-        let header = SegmentHeader { number: self.active.number + 1, salt: self.salt, first_batch: self.batch };
+        let header = SegmentHeader {
+            number: self.active.number + 1,
+            salt: self.salt,
+            first_batch: self.batch,
+            reserved_bytes: 0,
+        };
         let capacity = self.segment_bytes.max(frame_bytes + SEGMENT_HEADER_BYTES as u64);
         self.active = begin_segment(&self.shared, &self.directory, &mut self.keeper, header, capacity)?;
         Ok(())

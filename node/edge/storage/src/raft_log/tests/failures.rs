@@ -14,6 +14,54 @@ fn three_segments() -> TempDir {
     directory
 }
 
+/// The segment with another reserved length in its header.
+pub(super) fn with_reserved_bytes(mut bytes: Vec<u8>, reserved_bytes: u64) -> Vec<u8> {
+    let mut header = frame::SegmentHeader::decode(&bytes, "sample").expect("a header");
+    header.reserved_bytes = reserved_bytes;
+    bytes[..SEGMENT_HEADER_BYTES].copy_from_slice(&header.encode());
+    bytes
+}
+
+#[test]
+fn a_new_segment_records_its_preallocated_length() {
+    let directory = directory();
+    drop(open(directory.path()));
+    let bytes = fs::read(directory.path().join(FIRST)).expect("the segment");
+    let header = frame::SegmentHeader::decode(&bytes, FIRST).expect("a header");
+    let is_preallocated = bytes.len() > SEGMENT_HEADER_BYTES;
+    assert_eq!(header.reserved_bytes, if is_preallocated { small().segment_bytes } else { 0 });
+}
+
+#[test]
+fn opening_a_preallocated_segment_that_is_truncated_inside_a_frame_fails() {
+    let (whole, batches) = sample();
+    let whole = with_reserved_bytes(whole, 4096);
+    for cut in SEGMENT_HEADER_BYTES + 1..=whole.len() {
+        let directory = directory_with(&whole[..cut]);
+        let found = recovered(directory.path());
+        if let Some((_, expected)) = batches.iter().find(|(end, _)| *end == cut) {
+            assert_eq!(&found.expect("a closed segment ends between frames"), expected);
+        } else {
+            assert!(matches!(found, Err(DiskError::Damaged(reason)) if reason.contains("truncated")), "cut at {cut}");
+            assert_eq!(fs::read(directory.path().join(FIRST)).expect("the segment"), &whole[..cut]);
+        }
+    }
+}
+
+/// The second length is that of a power cut during `segment::close`: the new length is durable, the last frame is not.
+#[test]
+fn opening_a_preallocated_segment_with_a_torn_last_frame_succeeds() {
+    let (whole, batches) = sample();
+    let whole = with_reserved_bytes(whole, 4096);
+    for length in [4096, whole.len()] {
+        for written in [0, 8, frame::FRAME_HEADER_BYTES] {
+            let mut torn = whole[..batches[6].0 + written].to_vec();
+            torn.resize(length, 0);
+            assert_eq!(recovered(directory_with(&torn).path()).expect("an interrupted write"), batches[6].1);
+        }
+    }
+}
+
 #[test]
 fn a_segment_of_another_log_or_under_another_name_is_damage() {
     let (own, other) = (three_segments(), three_segments());
