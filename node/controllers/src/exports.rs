@@ -88,7 +88,7 @@ impl Exports {
 impl Job for Exports {
     const NAME: &'static str = "exports";
     /// Each holds a fold of changes and a data file in memory.
-    const AT_ONCE: usize = 2;
+    const AT_ONCE: usize = stator_cluster::progress::EXPORTS_AT_ONCE;
     type Id = JobId;
     type Error = Failure;
 

@@ -116,7 +116,7 @@ fn keyed(table: &TableDescription, row: Row) -> Result<(Key, Bytes), ArchiveErro
 
 impl Job for Restores {
     const NAME: &'static str = "restores";
-    const AT_ONCE: usize = 4;
+    const AT_ONCE: usize = stator_cluster::progress::RESTORES_AT_ONCE;
     type Id = TableId;
     type Error = ArchiveError;
 

@@ -8,7 +8,7 @@ mod kind;
 #[cfg(test)]
 mod tests;
 
-pub use kind::WorkKind;
+pub use kind::{EXPORTS_AT_ONCE, RESTORES_AT_ONCE, WorkKind};
 
 use parking_lot::Mutex;
 use stator_catalog::JobId;
@@ -52,7 +52,8 @@ impl WorkId {
 pub enum WorkState {
     /// A user has disabled it.
     Paused,
-    /// It waits for a retry that is not due yet, or for other work that is tracked itself. It never stalls.
+    /// It waits for a retry that is not due yet, or for other work. It stalls only if that work is named with
+    /// [`PendingWork::depends_on`], and no node runs it.
     Waiting,
     Running,
     Stalled,
@@ -78,13 +79,28 @@ pub struct PendingWork {
     position: u64,
     state: WorkState,
     age: AgeSource,
+    dependencies: &'static [WorkKind],
+    is_unreadable: bool,
 }
 
 impl PendingWork {
     /// `name` is for operators, such as "backfill of index orders/by-date". It is also the value of a metric's label,
     /// so it must not contain quotes. Items of one kind and name are reported as one.
     pub fn new(id: WorkId, name: String) -> PendingWork {
-        PendingWork { id, name, position: 0, state: WorkState::Running, age: AgeSource::FirstSeen }
+        PendingWork {
+            id,
+            name,
+            position: 0,
+            state: WorkState::Running,
+            age: AgeSource::FirstSeen,
+            dependencies: &[],
+            is_unreadable: false,
+        }
+    }
+
+    /// For work whose state could not be read. Its last observation stays valid, if there is one.
+    pub fn unreadable(id: WorkId) -> PendingWork {
+        PendingWork { is_unreadable: true, ..PendingWork::new(id, String::new()) }
     }
 
     /// `position` changes when the work advances, and only then.
@@ -106,6 +122,16 @@ impl PendingWork {
 
     pub fn waiting_if(self, is_waiting: bool) -> PendingWork {
         if is_waiting { PendingWork { state: WorkState::Waiting, ..self } } else { self }
+    }
+
+    /// Waiting is justified only while some node of this cluster runs work of one of these kinds. With no kinds, it
+    /// always is.
+    pub fn depends_on(self, dependencies: &'static [WorkKind]) -> PendingWork {
+        PendingWork { dependencies, ..self }
+    }
+
+    fn is_waiting_for_work(&self) -> bool {
+        self.state == WorkState::Waiting && !self.dependencies.is_empty()
     }
 
     pub fn paused_if(self, is_paused: bool) -> PendingWork {
@@ -143,19 +169,20 @@ impl Tracked {
         Tracked { work, first_seen: now, advanced_at: now, has_started: false, has_heartbeat: false, log_samples }
     }
 
-    /// Returns whether the item has advanced, or is not expected to.
-    fn observe(&mut self, work: PendingWork, now: Duration) -> bool {
+    /// Returns whether the item has advanced.
+    fn observe(&mut self, work: PendingWork, idle_kinds: &BTreeSet<WorkKind>, now: Duration) -> bool {
         let has_advanced = std::mem::take(&mut self.has_heartbeat) || work.position != self.work.position;
-        let is_healthy = has_advanced || work.state != WorkState::Running;
+        let should_advance = work.state == WorkState::Running
+            || (work.is_waiting_for_work() && work.dependencies.iter().all(|kind| idle_kinds.contains(kind)));
         self.has_started |= has_advanced;
-        if is_healthy {
+        if has_advanced || !should_advance {
             self.advanced_at = now;
         }
         if let AgeSource::Log { processed, last } = work.age {
             self.sample_log(processed, last, now);
         }
         self.work = work;
-        is_healthy
+        has_advanced
     }
 
     fn sample_log(&mut self, processed: u64, last: u64, now: Duration) {
@@ -185,24 +212,35 @@ impl Tracked {
 pub struct Progress {
     tracked: Mutex<BTreeMap<WorkId, Tracked>>,
     reports: Mutex<Vec<WorkReport>>,
+    idle_kinds: Mutex<BTreeSet<WorkKind>>,
 }
 
 impl Progress {
     /// Replaces the list of unfinished work. `now` is on the node's monotonic clock.
     pub fn update(&self, pending: Vec<PendingWork>, now: Duration) {
+        let idle_kinds = self.idle_kinds.lock().clone();
         let mut tracked = self.tracked.lock();
         let mut before = std::mem::take(&mut *tracked);
         let mut healthy_kinds = BTreeSet::new();
-        for work in pending {
+        let mut waiting: BTreeMap<WorkKind, usize> = BTreeMap::new();
+        for mut work in pending {
             let id = work.id;
+            if work.is_unreadable {
+                let Some(known) = before.get(&id) else { continue };
+                work = known.work.clone();
+            }
+            if work.state == WorkState::Waiting {
+                *waiting.entry(id.kind).or_default() += 1;
+            }
             let mut item = before.remove(&id).unwrap_or_else(|| Tracked::new(work.clone(), now));
-            if item.observe(work, now) {
+            if item.observe(work, &idle_kinds, now) {
                 healthy_kinds.insert(id.kind);
             }
             tracked.insert(id, item);
         }
         // The remaining items have finished.
         healthy_kinds.extend(before.keys().map(|id| id.kind));
+        healthy_kinds.extend(waiting.into_iter().filter_map(|(kind, count)| kind.is_blocked_by(count).then_some(kind)));
         for (id, item) in tracked.iter_mut() {
             if id.kind.is_queued() && !item.has_started && healthy_kinds.contains(&id.kind) {
                 item.advanced_at = now;
@@ -216,6 +254,16 @@ impl Progress {
         if let Some(item) = self.tracked.lock().get_mut(&id) {
             item.has_heartbeat = true;
         }
+    }
+
+    /// Whether any item waits for work that other nodes may run. Then [`Progress::set_idle_kinds`] should be called.
+    pub fn is_waiting_for_work(&self) -> bool {
+        self.tracked.lock().values().any(|item| item.work.is_waiting_for_work())
+    }
+
+    /// Sets the kinds of which no node of the cluster runs any work. Pass none if that is not known.
+    pub fn set_idle_kinds(&self, kinds: BTreeSet<WorkKind>) {
+        *self.idle_kinds.lock() = kinds;
     }
 
     /// The unfinished work as of the last update: stalled work first, and the oldest first within each state.

@@ -40,6 +40,22 @@ fn are_replicas_changing(global: &GlobalTable) -> bool {
     })
 }
 
+/// The work in this cluster that a change of replicas waits for. None if it may wait for work in another region.
+fn replica_dependencies(catalog: &Catalog, global: &GlobalTable) -> &'static [WorkKind] {
+    let Some(own) = catalog.regions().own() else { return &[] };
+    let is_any_leaving = global
+        .replicas
+        .values()
+        .any(|replica| matches!(replica.status, ReplicaStatus::Deleting { .. } | ReplicaStatus::Disassociating));
+    if global.is_deleting(own) {
+        &[WorkKind::RegionCopy, WorkKind::RegionFeed]
+    } else if global.is(own, &ReplicaStatus::Active) && !is_any_leaving {
+        &[WorkKind::RegionCopy]
+    } else {
+        &[]
+    }
+}
+
 /// Whether the partitions are still copying their items for the chain.
 fn is_copying(catalog: &Catalog, table: TableId, chain: ChainId) -> bool {
     catalog.archive.chain(table, chain).is_some_and(|chain| chain.is_written() && !chain.is_copied())
@@ -57,14 +73,18 @@ fn table_changes(catalog: &Catalog, table: &TableDescription, pending: &mut Vec<
         return;
     }
     if table.time_to_live.as_ref().is_some_and(|time_to_live| time_to_live.is_changing()) {
-        pending.push(change("time to live change").at(table.version).waiting_if(table.expiry_attribute().is_some()));
-    } else if catalog.regions().table(table.id).is_some_and(|global| are_replicas_changing(global)) {
-        pending.push(change("replica change").waiting_if(true));
+        let change = change("time to live change").at(table.version).depends_on(&[WorkKind::ExpiryBackfill]);
+        pending.push(change.waiting_if(table.expiry_attribute().is_some()));
+    } else if let Some(global) = catalog.regions().table(table.id)
+        && are_replicas_changing(global)
+    {
+        pending.push(change("replica change").waiting_if(true).depends_on(replica_dependencies(catalog, global)));
     }
     for index in table.global_indexes.iter().filter(|index| !index.is_queryable()) {
         let name = if index.status == IndexStatus::Deleting { "deletion" } else { "creation" };
         let change = work(WorkKind::Table, index.id.0, format!("{name} of index {}/{}", table.name, index.name));
-        pending.push(change.at(name).waiting_if(index.status == IndexStatus::Backfilling));
+        let is_waiting = index.status == IndexStatus::Backfilling;
+        pending.push(change.at(name).waiting_if(is_waiting).depends_on(&[WorkKind::IndexBackfill]));
     }
 }
 
@@ -91,7 +111,8 @@ fn anti_entropy(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
 fn backups(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
     for chain in catalog.archive.chains.values().filter(|chain| chain.is_written() && !chain.is_copied()) {
         let name = format!("copy of table {} to the archive", chain.table_name);
-        pending.push(work(WorkKind::ArchiveCopy, chain.id.0, name).waiting_if(chain.state == ChainState::Open));
+        let copy = work(WorkKind::ArchiveCopy, chain.id.0, name).depends_on(&[WorkKind::ArchiveCopy]);
+        pending.push(copy.waiting_if(chain.state == ChainState::Open));
     }
     for backup in catalog.archive.backups.values() {
         let (name, is_waiting) = match backup.state {

@@ -14,15 +14,20 @@ use stator_catalog::{Accelerated, Catalog, ReplicaStatus, cluster::name_nodes};
 use stator_cluster::{
     NoMajority,
     health::{self, STREAM_QUOTA_WARN_PERCENT},
-    progress::WorkReport,
+    progress::{WorkKind, WorkReport},
 };
+use stator_environment::Environment;
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_partition::streams::stream_bytes;
 use stator_proto::admin::{NodeHealth, Streams};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Weak},
+    time::Duration,
 };
+
+/// The pause between two checks of whether any node runs the work that this node's work waits for.
+const DEPENDENCY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The reports of all live nodes.
 #[derive(Default)]
@@ -45,6 +50,22 @@ pub fn serve_health(admin: &Arc<Administration>) {
         })
     });
     health::serve(&admin.node, check);
+    admin.node.run("work dependencies", check_dependencies(Arc::downgrade(admin), admin.environment.clone()));
+}
+
+/// Lets waiting work stall if no node runs its dependency. Asks other nodes only while there is such work.
+async fn check_dependencies(admin: Weak<Administration>, environment: Environment) {
+    loop {
+        environment.sleep(DEPENDENCY_CHECK_INTERVAL).await;
+        let Some(admin) = admin.upgrade() else { return };
+        let idle_kinds = if admin.node.progress.is_waiting_for_work() {
+            let cluster = cluster_health(&admin, false).await;
+            cluster.idle_kinds(&admin.node.alive())
+        } else {
+            BTreeSet::new()
+        };
+        admin.node.progress.set_idle_kinds(idle_kinds);
+    }
 }
 
 /// `probe`: each node tries its archive. Otherwise it reports only failures that it has met lately.
@@ -153,6 +174,14 @@ impl ClusterHealth {
     /// The unfinished background work of all nodes.
     pub fn work(&self) -> Vec<WorkReport> {
         work::decode(self.reports.values().flat_map(|report| &report.work))
+    }
+
+    /// The kinds of which no node runs any work. None unless all nodes in `alive` have reported.
+    fn idle_kinds(&self, alive: &BTreeSet<NodeId>) -> BTreeSet<WorkKind> {
+        if !alive.iter().all(|node| self.reports.contains_key(node)) {
+            return BTreeSet::new();
+        }
+        work::idle_kinds(self.reports.values().map(|report| report.work.as_slice()))
     }
 
     /// The size of all streams, counting one replica of each partition.

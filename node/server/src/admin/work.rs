@@ -3,7 +3,7 @@
 use crate::show;
 use stator_cluster::progress::{WorkKind, WorkReport, WorkState, merge};
 use stator_proto::admin::{BackgroundWork, background_work::State};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 /// Most entries in a node's report, and in the status. Stalled work comes first.
 const ENTRIES_MAX: usize = 100;
@@ -48,6 +48,20 @@ pub(super) fn decode<'a>(entries: impl Iterator<Item = &'a BackgroundWork>) -> V
     }))
 }
 
+/// The kinds of which no node runs any work, given the entries of each node. None if a node's list may be truncated.
+pub(super) fn idle_kinds<'a>(nodes: impl Iterator<Item = &'a [BackgroundWork]>) -> BTreeSet<WorkKind> {
+    let mut idle = BTreeSet::from(WorkKind::ALL);
+    for entries in nodes {
+        if entries.len() >= ENTRIES_MAX {
+            return BTreeSet::new();
+        }
+        for entry in entries.iter().filter(|entry| entry.state() == State::Running) {
+            idle.retain(|kind| kind.name() != entry.kind);
+        }
+    }
+    idle
+}
+
 /// The warnings give the limit instead of the current time, so that they are the same on every node and at every call.
 pub(super) fn warnings(reports: &[WorkReport]) -> Vec<String> {
     let mut stalled: Vec<&WorkReport> = reports.iter().filter(|report| report.state == WorkState::Stalled).collect();
@@ -81,6 +95,17 @@ mod tests {
         let found = warnings(&merged);
         assert_eq!(found.len(), 1);
         assert!(found[0].starts_with("backfill of index t/a has not advanced for more than 10m: check "), "{found:?}");
+    }
+
+    #[test]
+    fn kind_is_idle_only_if_no_node_may_run_it() {
+        let is_idle = |reports: &[WorkReport]| {
+            let nodes = [Vec::new(), encode(reports)];
+            idle_kinds(nodes.iter().map(Vec::as_slice)).contains(&WorkKind::IndexBackfill)
+        };
+        assert!(is_idle(&[report("a", WorkState::Waiting), report("b", WorkState::Stalled)]));
+        assert!(!is_idle(&[report("a", WorkState::Running)]));
+        assert!(!is_idle(&vec![report("a", WorkState::Stalled); ENTRIES_MAX]));
     }
 
     #[test]

@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+/// Most exports that run at once.
+pub const EXPORTS_AT_ONCE: usize = 2;
+/// Most restores that run at once.
+pub const RESTORES_AT_ONCE: usize = 4;
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum WorkKind {
     Transaction,
@@ -135,6 +140,16 @@ impl WorkKind {
             WorkKind::ReplicaMove => {
                 "check the disks and the network of the partition's nodes, which `stator status --partitions` lists"
             }
+        }
+    }
+
+    /// Whether so many waiting items may keep all others from starting. An export or a restore holds its slot while it
+    /// waits for the copy of its table.
+    pub(super) fn is_blocked_by(self, waiting: usize) -> bool {
+        match self {
+            WorkKind::Export => waiting >= EXPORTS_AT_ONCE,
+            WorkKind::Restore => waiting >= RESTORES_AT_ONCE,
+            _ => false,
         }
     }
 

@@ -78,3 +78,39 @@ fn old_timestamp_does_not_make_work_stalled() {
     let expired = [work(WorkKind::Expiry, 0).with_age(minutes(1_000))];
     assert_eq!(update(&Progress::default(), 0, &expired), [(WorkState::Running, 1_000)]);
 }
+
+#[test]
+fn waiting_work_is_stalled_once_its_dependency_has_not_run_for_the_limit() {
+    let progress = Progress::default();
+    let index = [work(WorkKind::Table, 1).waiting_if(true).depends_on(&[WorkKind::IndexBackfill])];
+    update(&progress, 0, &index);
+    assert!(progress.is_waiting_for_work());
+    progress.set_idle_kinds(BTreeSet::from([WorkKind::RegionCopy]));
+    assert_eq!(update(&progress, 100, &index), [(WorkState::Waiting, 100)]);
+    progress.set_idle_kinds(BTreeSet::from(WorkKind::ALL));
+    assert_eq!(update(&progress, 110, &index), [(WorkState::Waiting, 110)]);
+    assert_eq!(update(&progress, 111, &index), [(WorkState::Stalled, 111)]);
+    let retry = [work(WorkKind::Table, 1).waiting_if(true)];
+    assert_eq!(update(&progress, 200, &retry), [(WorkState::Waiting, 200)]);
+}
+
+#[test]
+fn waiting_jobs_excuse_a_queued_job_only_if_they_fill_all_slots() {
+    for (waiting, state) in [(EXPORTS_AT_ONCE - 1, WorkState::Stalled), (EXPORTS_AT_ONCE, WorkState::Running)] {
+        let progress = Progress::default();
+        let jobs: Vec<PendingWork> =
+            (0..=waiting).map(|unit| work(WorkKind::Export, unit as u128).waiting_if(unit > 0)).collect();
+        update(&progress, 0, &jobs);
+        assert_eq!(update(&progress, 31, &jobs)[0], (state, 31));
+    }
+}
+
+#[test]
+fn failed_read_keeps_the_item_and_its_timer() {
+    let (progress, event) = (Progress::default(), [work(WorkKind::Events, 1).at("first")]);
+    let unreadable = [PendingWork::unreadable(WorkId::new(WorkKind::Events, 1))];
+    assert!(update(&progress, 0, &unreadable).is_empty());
+    update(&progress, 0, &event);
+    assert_eq!(update(&progress, 20, &unreadable), [(WorkState::Running, 20)]);
+    assert_eq!(update(&progress, 31, &event), [(WorkState::Stalled, 31)]);
+}

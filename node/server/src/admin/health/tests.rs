@@ -62,3 +62,10 @@ fn a_lost_majority_counts_only_from_nodes_that_miss_the_same_nodes() {
     cluster.reports.get_mut(&NodeId(1)).unwrap().silent_nodes_ms.insert(4, 2_100);
     assert_eq!(cluster.without_majority(NodeId(1)), [7].into());
 }
+
+#[test]
+fn no_kind_of_work_is_idle_while_a_live_node_has_not_reported() {
+    let cluster = health(|_| ());
+    assert_eq!(cluster.idle_kinds(&nodes(&[1, 2, 3])).len(), WorkKind::ALL.len());
+    assert!(cluster.idle_kinds(&nodes(&[1, 2, 3, 4])).is_empty());
+}
