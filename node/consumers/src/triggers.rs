@@ -4,6 +4,7 @@
 //! Guarantees: the partition accepts positions only from the newest session, by its number. So a slow former session changes nothing.
 
 mod calls;
+mod expired;
 mod mapped;
 mod metrics;
 mod permission;

@@ -1,7 +1,7 @@
 //! One event source mapping in one partition that is led here.
 
 use super::{
-    Triggers,
+    Triggers, expired,
     session::{Session, SessionEnd, SessionError},
 };
 use crate::runner::Led;
@@ -85,8 +85,10 @@ impl<'a> MappedPartition<'a> {
         let unread = shards.iter().find(|shard| shard.closed.is_none_or(|closed| closed.ending > position.done));
         let Some(shard) = unread else { return Ok(position) };
         let done = SequenceNumber(shard.starting.0.saturating_sub(1)).max(position.done);
+        let expired = expired::before_shard(position.done, shard);
         let position = TriggerPosition::at(Some(shard.id), done);
         self.change(TriggerChange::Move { mapping: mapping.id, session, position: Box::new(position.clone()) }).await?;
+        self.triggers.metrics.record_expired(mapping, expired);
         Ok(position)
     }
 

@@ -30,8 +30,8 @@ pub(super) struct TriggerMetrics {
     age_seconds: Family<FunctionLabel, Gauge<f64, AtomicU64>>,
     pub calls: Counter,
     pub failures: Counter,
-    pub records_discarded: Counter,
-    pub records_lost: Counter,
+    records_discarded: Counter,
+    records_lost: Counter,
     windows_discarded: Counter,
     windows_lost: Counter,
 }
@@ -54,6 +54,17 @@ impl TriggerMetrics {
             windows_discarded: registry.metric("windows_discarded", "Tumbling windows whose final call was given up"),
             windows_lost: registry.metric("windows_lost", "Discarded windows that the destination did not take either"),
         }
+    }
+
+    /// Counts and logs records that left the stream before they were read, if there are any.
+    pub fn record_expired(&self, mapping: &Mapping, records: u64) {
+        if records == 0 {
+            return;
+        }
+        self.records_discarded.inc_by(records);
+        self.records_lost.inc_by(records);
+        tracing::warn!(mapping = %mapping.id, function = function_name(&mapping.settings.function), records,
+            "stream records expired before an event source mapping read them");
     }
 
     /// Counts and logs a discard. `error` says why the destination did not take it.

@@ -1,7 +1,8 @@
 //! Brings a stream's records to a function. A session lasts until the partition's term ends, or the mapping changes.
 
 use super::{
-    Kept, Triggers, calls::Caller, function_name, mapped::MappedPartition, permission::Permission, telling::TellError,
+    Kept, Triggers, calls::Caller, expired, function_name, mapped::MappedPartition, permission::Permission,
+    telling::TellError,
 };
 use futures::stream::{FuturesUnordered, StreamExt};
 use stator_api::arn::Owner;
@@ -11,7 +12,7 @@ use stator_cluster::Deadline;
 use stator_environment::BoxFuture;
 use stator_invocation::InvokeError;
 use stator_partition::{
-    Ask, Refusal,
+    Ask, Refusal, cursors,
     streams::{ReadShard, ShardRecords, ShowShards},
     triggers::{TriggerChange, TriggerPosition},
 };
@@ -89,6 +90,8 @@ pub(super) struct Session<'s, 'm> {
     paused_until: Option<Duration>,
     number: u64,
     shard: ShardId,
+    /// The last record of the stream, once it is closed. The partition forgets it when the last shard expires.
+    stream_end: Option<SequenceNumber>,
     batches: Batches,
     kept: Kept,
     saved: TriggerPosition,
@@ -137,6 +140,7 @@ impl Session<'_, '_> {
                 paused_until: None,
                 number,
                 shard,
+                stream_end: None,
                 batches,
                 kept: at.triggers.keep(),
                 saved: position,
@@ -173,8 +177,14 @@ impl Session<'_, '_> {
 
     /// Brings one shard's records.
     async fn bring(&mut self) -> Result<ShardEnd, SessionError> {
+        let mut seen_revision = None;
         loop {
-            self.at.catalog.borrow_and_update();
+            let revision = *self.at.catalog.borrow_and_update();
+            // The catalog changes after a partition has closed its stream.
+            if seen_revision.replace(revision) != Some(revision) {
+                let end = self.at.led.replica.applied(|state| cursors::stream_end(state, self.mapping.stream));
+                self.stream_end = end.flatten().or(self.stream_end);
+            }
             if !self.at.led.is_led() {
                 return Ok(ShardEnd::Stopped);
             }
@@ -372,8 +382,9 @@ impl Session<'_, '_> {
         let ShardRecords { records, next } = match outcome {
             Ok(read) => *read,
             Err(Refusal::NoSuchShard) => {
-                tracing::warn!(mapping = %self.mapping.id, shard = %self.shard,
-                    "a shard went before its records were brought to the function: they were older than a day");
+                // `next_shard` counts the unread records, and warns if there were any.
+                tracing::info!(mapping = %self.mapping.id, shard = %self.shard, read = %self.batches.taken(),
+                    "the shard at which an event source mapping stood has expired");
                 self.batches.take(Vec::new(), true, now);
                 return Ok(());
             }
@@ -393,19 +404,17 @@ impl Session<'_, '_> {
     async fn next_shard(&mut self) -> Result<TriggerPosition, SessionError> {
         let (stream, after) = (self.mapping.stream, Some(self.shard));
         let shards = self.at.led.ask(ShowShards { stream, after, shards_max: 1 }).await?;
-        let position = match shards.first() {
+        let read = self.batches.taken().max(self.saved.done);
+        let (position, expired) = match shards.first() {
             Some(shard) => {
                 let done = SequenceNumber(shard.starting.0.saturating_sub(1));
-                TriggerPosition::at(Some(shard.id), done.max(self.saved.done))
+                (TriggerPosition::at(Some(shard.id), done.max(self.saved.done)), expired::before_shard(read, shard))
             }
-            None => TriggerPosition::at(None, self.batches.taken().max(self.saved.done)),
+            None => (TriggerPosition::at(None, read), expired::before_end(read, self.stream_end)),
         };
         let (mapping, session) = (self.mapping.id, self.number);
         self.at.change(TriggerChange::Move { mapping, session, position: Box::new(position.clone()) }).await?;
-        // Shards follow each other without a gap, unless one expired before it was read.
-        let expired = position.done.0.saturating_sub(self.batches.taken().0);
-        self.at.triggers.metrics.records_discarded.inc_by(expired);
-        self.at.triggers.metrics.records_lost.inc_by(expired);
+        self.at.triggers.metrics.record_expired(&self.mapping, expired);
         Ok(position)
     }
 

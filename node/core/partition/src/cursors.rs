@@ -39,6 +39,11 @@ pub fn expiry_backfill(state: &PartitionState) -> Option<Bytes> {
     copied_to(&state.parts.expiries.order()?.backfill)
 }
 
+/// The last record of a stream that is closed here; `None` while it is open, and once all its shards have expired.
+pub fn stream_end(state: &PartitionState, stream: StreamLabel) -> Option<SequenceNumber> {
+    Some(state.parts.streams.get(stream)?.shards().last()?.closed?.ending)
+}
+
 /// The last record that a mapping has processed; `None` if it has reached the end of a closed stream.
 ///
 /// While the stream is open here, the mapping owes its records even if it has no position or believes that the stream
