@@ -34,6 +34,8 @@ const UNANSWERED_MAX: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(100);
 /// Partitions of which nothing was used for so long are not watched any more.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
+/// The least time between two searches for ended watches, because each visits all watches under the lock.
+const PRUNE_INTERVAL: Duration = Duration::from_millis(100);
 /// So many partitions can be watched even with a tiny cache.
 const WATCHES_MIN: usize = 16;
 
@@ -61,6 +63,8 @@ pub(crate) struct Watches {
     watched: Mutex<BTreeMap<PartitionId, Watched>>,
     /// Reads of further partitions are not cached.
     watched_max: usize,
+    /// When [`make_room`] may search again. Locked only while `watched` is.
+    next_prune: Mutex<Duration>,
     /// The nodes with which there is a conversation.
     asked: Mutex<BTreeSet<NodeId>>,
     /// Those with which one is to begin.
@@ -87,6 +91,7 @@ impl Watches {
             metrics,
             watched,
             watched_max,
+            next_prune: Mutex::default(),
             asked,
             wanted,
         });
@@ -122,7 +127,7 @@ impl Watches {
         }
         let leader = leader.unwrap_or_else(|| self.node.places().probable_leader(partition));
         let watch = Arc::new(Watch::new(Some(holds), now));
-        if !make_room(&mut watched, self.watched_max, now) {
+        if !make_room(&mut watched, self.watched_max, &mut self.next_prune.lock(), now) {
             // This watch never begins, so the read is not cached.
             return watch;
         }
@@ -156,9 +161,16 @@ impl Watches {
     }
 }
 
-/// Whether another watch fits among at most `count_max`. Removes watches that have ended if that is necessary.
-fn make_room(watched: &mut BTreeMap<PartitionId, Watched>, count_max: usize, now: Duration) -> bool {
-    if watched.len() >= count_max {
+/// Whether another watch fits among at most `count_max`. Removes watches that have ended if that is necessary,
+/// but not before `next_prune`.
+fn make_room(
+    watched: &mut BTreeMap<PartitionId, Watched>,
+    count_max: usize,
+    next_prune: &mut Duration,
+    now: Duration,
+) -> bool {
+    if watched.len() >= count_max && now >= *next_prune {
+        *next_prune = now + PRUNE_INTERVAL;
         watched.retain(|_, watched| !matches!(watched.stage, Stage::Ended(until, _) if until <= now));
     }
     watched.len() < count_max
@@ -305,8 +317,12 @@ mod tests {
         let watch = |stage| Watched { watch: Arc::new(Watch::new(None, now)), leader: NodeId(1), stage };
         let mut watched =
             BTreeMap::from([(PartitionId(1), watch(Stage::Told)), (PartitionId(2), watch(Stage::Wanted))]);
-        assert!(make_room(&mut watched, 3, now) && !make_room(&mut watched, 2, now));
+        let mut next_prune = Duration::ZERO;
+        assert!(make_room(&mut watched, 3, &mut next_prune, now));
+        assert!(!make_room(&mut watched, 2, &mut next_prune, now));
         watched.insert(PartitionId(2), watch(Stage::Ended(now, None)));
-        assert!(make_room(&mut watched, 2, now) && watched.contains_key(&PartitionId(1)));
+        assert!(!make_room(&mut watched, 2, &mut next_prune, now), "the next miss does not search again");
+        assert!(make_room(&mut watched, 2, &mut next_prune, now + PRUNE_INTERVAL));
+        assert!(watched.contains_key(&PartitionId(1)));
     }
 }
