@@ -8,13 +8,16 @@ use crate::coordinator::Coordinator;
 use stator_catalog::SystemTable;
 use stator_cluster::{ChangeError, Consistency, Deadline, system_table};
 use stator_mutants::Mutant;
-use stator_partition::{Refusal, transactions::RequestToken};
+use stator_partition::{
+    Refusal,
+    transactions::{CancellationReason, RequestToken},
+};
 
 impl Coordinator {
     /// Claims the request's token, if it has one. After an error the transaction must have no effect. `TokenMismatch`: another request has
-    /// used the token within the last ten minutes.
-    pub async fn claim(&self, request: Option<&RequestToken>, deadline: Deadline) -> Result<(), Refusal> {
-        let Some(request) = request.filter(|_| !stator_mutants::is(Mutant::ClaimNoTokens)) else { return Ok(()) };
+    /// used the token within the last ten minutes. Returns whether the token had a claim before, as it has for a retry.
+    pub async fn claim(&self, request: Option<&RequestToken>, deadline: Deadline) -> Result<bool, Refusal> {
+        let Some(request) = request.filter(|_| !stator_mutants::is(Mutant::ClaimNoTokens)) else { return Ok(false) };
         let table =
             system_table(&*self.tables, SystemTable::RequestTokens, deadline).await.map_err(|error| match error {
                 ChangeError::Refused(refusal) => Refusal::Unavailable(refusal.to_string()),
@@ -23,10 +26,22 @@ impl Coordinator {
         let put = request.claim(self.environment.clock.wall_ms());
         let place = (table, put.key.token());
         match self.door.ask(place, put, Consistency::Strong, deadline).await {
-            Ok(_) => Ok(()),
+            Ok(written) => Ok(written.old_bytes > 0),
             Err(Refusal::ConditionFailed { .. }) => Err(Refusal::TokenMismatch),
             Err(Refusal::NoSuchTable) => Err(Refusal::Unavailable("request tokens have no table".to_owned())),
             Err(refusal) => Err(refusal),
         }
+    }
+}
+
+/// Replaces the cancellation of a throttled retry by an error that SDKs retry with the same token. The first attempt
+/// may still be on its way to the partitions, and commit.
+pub(crate) fn retryable_if_throttled(refusal: Refusal, is_retry: bool) -> Refusal {
+    let is_throttling = |reason: &Option<CancellationReason>| {
+        matches!(reason, Some(CancellationReason::Throttled | CancellationReason::ProvisionedThroughputExceeded))
+    };
+    match refusal {
+        Refusal::Cancelled(reasons) if is_retry && reasons.iter().any(is_throttling) => Refusal::Overloaded,
+        other => other,
     }
 }

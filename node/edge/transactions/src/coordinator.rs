@@ -4,6 +4,7 @@
 //! It runs as a task of its own, so that it finishes the transaction even if the client disconnects.
 
 use crate::{
+    claiming::retryable_if_throttled,
     finishing::{ask, finish_all, forget},
     forgetting::Forgetting,
     parts::{Part, in_order, parts},
@@ -58,6 +59,8 @@ struct Transaction {
     request: Option<RequestToken>,
     /// The request's token is claimed, or it has none.
     is_claimed: bool,
+    /// The token is claimed, and had a claim before.
+    is_retry: bool,
     deadline: Deadline,
 }
 
@@ -98,19 +101,19 @@ impl Coordinator {
     ) -> Result<Transacted, Refusal> {
         let home = writes.first().ok_or_else(|| Refusal::Invalid("a transaction has items".to_owned()))?.place;
         let parts = parts(&*self.door, writes.into_iter().map(|write| (write.place, write.write)))?;
-        let mut is_claimed = request.is_none();
+        let (mut is_claimed, mut is_retry) = (request.is_none(), false);
         if let [part] = &parts[..] {
             // The one command also decides, so the token has to be claimed before.
-            self.claim(request.as_ref(), deadline).await?;
+            is_retry = self.claim(request.as_ref(), deadline).await?;
             is_claimed = true;
             match self.write_one(part, &request, deadline).await {
                 Err(Refusal::TooLargeForOne) => {}
-                outcome => return outcome,
+                outcome => return outcome.map_err(|refusal| retryable_if_throttled(refusal, is_retry)),
             }
         }
         let parts = parts.into_iter().flat_map(Part::pieces).collect();
         let id = TransactionId { birth: self.door.birth(), number: self.environment.random.next_u128() };
-        let transaction = Transaction { id, home, parts, request, is_claimed, deadline };
+        let transaction = Transaction { id, home, parts, request, is_claimed, is_retry, deadline };
         let (reply_to, reply) = oneshot::channel();
         let coordinator = self.clone();
         let working = async move { coordinator.go(transaction, reply_to).await };
@@ -178,9 +181,11 @@ impl Coordinator {
         let unclaimed = transaction.request.as_ref().filter(|_| !transaction.is_claimed);
         let claim = self.claim(unclaimed, transaction.deadline);
         let (claimed, prepared) = join(claim, self.prepare(transaction, elsewhere)).await;
-        if let Err(refusal) = claimed {
-            return self.ended(transaction, elsewhere, Err(refusal.into())).await;
-        }
+        let is_retry = match claimed {
+            Ok(was_claimed) => was_claimed || transaction.is_retry,
+            Err(refusal) => return self.ended(transaction, elsewhere, Err(refusal.into())).await,
+        };
+        let retryable = move |refusal: Refusal| retryable_if_throttled(refusal, is_retry);
         let is_prepared = |outcome: &Result<Reply, Refusal>| {
             matches!(outcome, Ok(Reply::Prepared(_))) || stator_mutants::is(Mutant::CommitUnprepared)
         };
@@ -188,7 +193,7 @@ impl Coordinator {
             match self.decide_with_writes(transaction, &prepared).await {
                 // The home's writes do not fit one entry. So the home prepares like the others, and finishes in several entries.
                 Err(Stop::Refused(Refusal::TooLargeForOne)) => {}
-                outcome => return self.ended(transaction, elsewhere, outcome).await,
+                outcome => return self.ended(transaction, elsewhere, outcome).await.map_err(retryable),
             }
         }
         // Also if another partition has cancelled: the reply has the reasons for all items, those of the home as well.
@@ -198,7 +203,7 @@ impl Coordinator {
             Ok(prepared) => self.commit(transaction, prepared).await,
             Err(stop) => Err(stop),
         };
-        self.ended(transaction, &transaction.parts, outcome).await
+        self.ended(transaction, &transaction.parts, outcome).await.map_err(retryable)
     }
 
     /// Removes the intents of a transaction that was not decided. Only its coordinator could commit it, so it has no effect.
@@ -394,17 +399,22 @@ fn judge(transaction: &Transaction, outcomes: Vec<Result<Reply, Refusal>>) -> Re
     match refused {
         // An error of the whole request comes before reasons for single items, and those before a participant that did not answer.
         Some(refusal) if rank(&refusal) > 0 || !is_cancelled => return Err(Stop::Refused(refusal)),
-        _ if is_cancelled => return Err(Stop::Refused(Refusal::Cancelled(in_order(reasons)))),
+        _ if is_cancelled => {
+            let unchecked = outcomes.iter().find_map(unchecked_token).filter(|_| transaction.request.is_some());
+            return Err(Stop::Refused(unchecked.unwrap_or_else(|| Refusal::Cancelled(in_order(reasons)))));
+        }
         _ => {}
     }
     Ok(all_prepared(&transaction.parts, &outcomes))
 }
 
-/// The error for a request whose home may not have looked its token up. An earlier request with the token may have
-/// committed, and so caused the other participants' refusals. After a cancellation the client would start over with a
-/// new token, whereas SDKs retry these errors with the same one.
-fn unchecked_token(of_home: &Result<Reply, Refusal>) -> Option<Refusal> {
-    match of_home {
+/// The error for a request if this participant may not have looked its token up. An earlier request with the token may
+/// have committed at the home, or may have intents at any participant and still commit. After a cancellation the client
+/// would start over with a new token, whereas SDKs retry these errors with the same one.
+///
+/// A leader looks for the token and for intents with that token before it answers `Throttled` or `Cancelled`.
+fn unchecked_token(outcome: &Result<Reply, Refusal>) -> Option<Refusal> {
+    match outcome {
         Ok(_) | Err(Refusal::Cancelled(_) | Refusal::Throttled(_)) => None,
         Err(Refusal::Overloaded) => Some(Refusal::Overloaded),
         Err(refusal) => Some(graver(None, refusal.clone())),

@@ -12,6 +12,7 @@ use stator_cluster::ChangeError;
 use stator_item::NodeId;
 use stator_partition::{
     Command, Refusal, Reply,
+    items::Written,
     transactions::{
         CancellationReason::{CollectionFull, Conflict, ProvisionedThroughputExceeded, Throttled},
         Committed, Decision, Finish, Forget, Repeated, TransactionId,
@@ -217,4 +218,38 @@ async fn request_with_token_is_not_cancelled_unless_the_home_has_looked_the_toke
     }
     let partitions = Partitions::new().refuses("decide a", Refusal::Overloaded);
     assert_eq!(partitions.write(&deletes("ab"), request()).await.0, Err(Refusal::Overloaded));
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_with_token_is_not_cancelled_if_a_participant_may_have_intents_of_the_first_attempt() {
+    for (of_participant, expected) in [
+        (Refusal::Overloaded, Refusal::Overloaded),
+        (Refusal::DeadlinePassed, unavailable()),
+        (Refusal::TransactionInProgress, Refusal::TransactionInProgress),
+        (throttled(), cancelled(".xx", ProvisionedThroughputExceeded)),
+    ] {
+        let partitions = Partitions::new().refuses("prepare b", throttled()).refuses("prepare c", of_participant);
+        assert_eq!(partitions.write(&deletes("abc"), request()).await.0, Err(expected));
+    }
+    let partitions = Partitions::new().refuses("prepare b", Refusal::Overloaded);
+    let story = "claim, prepare b > prepare a > drop a, drop b > reply".to_owned();
+    assert_eq!(partitions.write(&deletes("ab"), request()).await, (Err(Refusal::Overloaded), story));
+}
+
+#[tokio::test(start_paused = true)]
+async fn throttling_cancels_a_first_attempt_but_not_a_retry() {
+    let retried = || Partitions::new().answers("claim", Reply::Written(Written { old_bytes: 1, ..Written::default() }));
+    for (layout, step, items) in [("a", "write a", "x"), ("ab", "decide a", "x."), ("ab", "prepare b", ".x")] {
+        let writes = deletes(layout);
+        let first = Partitions::new().refuses(step, throttled());
+        assert_eq!(first.write(&writes, request()).await.0, Err(cancelled(items, ProvisionedThroughputExceeded)));
+        for (refusal, expected) in [
+            (throttled(), Refusal::Overloaded),
+            (cancelled("x", Throttled), Refusal::Overloaded),
+            (cancelled("x", Conflict), cancelled(items, Conflict)),
+        ] {
+            let retry = retried().refuses(step, refusal);
+            assert_eq!(retry.write(&writes, request()).await.0, Err(expected), "{step}");
+        }
+    }
 }
