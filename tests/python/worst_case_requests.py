@@ -13,7 +13,7 @@ import tempfile
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 from botocore.auth import SigV4Auth
@@ -26,6 +26,9 @@ from measuring import peak_resident_mib, read_arguments, say
 LIMIT_MIB = 512
 TABLE = "worst"
 INDEXES = [f"index{number}" for number in range(5)]
+# For `large_effects`, which needs many partitions.
+PARTITIONS = 16
+STORED_ITEMS = 32
 
 
 def key(number):
@@ -64,6 +67,12 @@ def reused_placeholders():
     return "TransactWriteItems", {"TransactItems": [{"Put": put | {"Item": item(number)}} for number in range(20)]}
 
 
+def large_effects():
+    """Tiny updates, each of which rewrites a stored item, its five index entries and both images for the stream."""
+    change = {"UpdateExpression": "ADD n :one", "ExpressionAttributeValues": {":one": {"N": "1"}}}
+    return [update(Key=key(f"stored{number}"), **change) for number in range(STORED_ITEMS)]
+
+
 WORKLOADS = {
     "tiny_values": lambda: batch(item(number, v=tiny_sets(400_000)) for number in range(3)),
     "deep_nesting": lambda: batch(item(number, v=nested_maps(2_600)) for number in range(16)),
@@ -73,6 +82,7 @@ WORKLOADS = {
     "stored_item": lambda: update(
         UpdateExpression="SET v = list_append(v, :none)", ConditionExpression="size(v) > :zero",
         ExpressionAttributeValues={":none": {"L": []}, ":zero": {"N": "0"}}),
+    "large_effects": large_effects,
     "legacy": lambda: update(AttributeUpdates={"v": {"Value": tiny_sets(400_000)}}),
     "partiql": lambda: ("BatchExecuteStatement", {"Statements": [
         {"Statement": f"DELETE FROM {TABLE} WHERE pk = '{number}' AND sk = 's' AND v = ?",
@@ -116,7 +126,7 @@ def repeat(cluster, sends, seconds):
     return outcomes, longest
 
 
-def create_table(client):
+def create_table(client, **more):
     def schema(sort_key):
         return [{"AttributeName": "pk", "KeyType": "HASH"}, {"AttributeName": sort_key, "KeyType": "RANGE"}]
 
@@ -125,22 +135,36 @@ def create_table(client):
         AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in ["pk", "sk", *INDEXES]],
         LocalSecondaryIndexes=[
             {"IndexName": name, "KeySchema": schema(name), "Projection": {"ProjectionType": "ALL"}}
-            for name in INDEXES])
+            for name in INDEXES], **more)
     client.get_waiter("table_exists").wait(TableName=TABLE, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
+
+
+def start(folder, stack, name):
+    """Starts a node with the table and the items that the workload needs."""
+    is_spread = name == "large_effects"
+    options = ["--partitions", str(PARTITIONS)] if is_spread else []
+    stream = {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"}}
+    cluster = clusters.start(clusters.started_nodes(folder, 1, *options))
+    stack.callback(cluster.kill)
+    create_table(cluster.client(), **(stream if is_spread else {}))
+    for stored in [f"stored{number}" for number in range(STORED_ITEMS)] if is_spread else ["stored"]:
+        put = sender(cluster, "PutItem", {"TableName": TABLE, "Item": item(stored, v=tiny_sets(400_000))})
+        with closing(http.client.HTTPConnection("127.0.0.1", cluster.nodes[0].port, timeout=60)) as connection:
+            assert put(connection) == "ok"
+    return cluster
 
 
 def measure(name, arguments):
     """Returns whether the workload met the target."""
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        cluster = clusters.start(clusters.started_nodes(Path(folder), 1))
-        stack.callback(cluster.kill)
-        create_table(cluster.client())
-        cluster.client().put_item(TableName=TABLE, Item=item("stored", v=tiny_sets(400_000)))
-        large = sender(cluster, *WORKLOADS[name]())
+        cluster = start(Path(folder), stack, name)
+        requests = WORKLOADS[name]()
+        large = [sender(cluster, *request) for request in (requests if isinstance(requests, list) else [requests])]
         small = [sender(cluster, "PutItem", {"TableName": TABLE, "Item": key("small")}),
                  sender(cluster, "GetItem", {"TableName": TABLE, "Key": key("small")})]
         with ThreadPoolExecutor(arguments.connections) as pool:
-            loads = [pool.submit(repeat, cluster, [large], arguments.seconds) for _ in range(arguments.connections)]
+            loads = [pool.submit(repeat, cluster, [large[number % len(large)]], arguments.seconds)
+                     for number in range(arguments.connections)]
             ordinary, longest = repeat(cluster, small, arguments.seconds)
         outcomes = sum((load.result()[0] for load in loads), Counter())
         peak = peak_resident_mib(cluster.nodes[0].process.pid)

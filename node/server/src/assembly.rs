@@ -108,6 +108,7 @@ impl NodeSettings {
         settings.controllers.deleted_tables_max = self.tables_max.unwrap_or(settings.controllers.deleted_tables_max);
         settings.consumers.policies_are_enforced = self.authentication == Authentication::Verify;
         settings.replica.request_tokens_bytes_max = as_usize(self.memory_budget().request_tokens);
+        settings.replica.effects_bytes_max = as_usize(self.memory_budget().effects);
         settings.cluster.forwarded_bytes_max = as_usize(self.memory_budget().forwarded);
         settings.replica.stream_quota_bytes = self.stream_quota.0;
         settings.replica.throttling = self.throttling;

@@ -11,6 +11,8 @@ const LARGEST_REQUEST_BYTES: u64 = CODE_BODY_BYTES_MAX as u64 + 2 * MIB;
 const REPLIES_BYTES_MIN: u64 = 64 * MIB;
 /// Several of the largest transactions.
 const FORWARDED_BYTES_MIN: u64 = 16 * MIB;
+/// Three quarters of it hold the effects of the largest command.
+const EFFECTS_BYTES_MIN: u64 = 32 * MIB;
 
 /// The most that each part may use, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,6 +27,8 @@ pub struct MemoryBudget {
     pub forwarded: u64,
     /// Idempotency tokens of transactions.
     pub request_tokens: u64,
+    /// Effects of writes that are evaluated and not yet applied.
+    pub effects: u64,
     pub accelerator: u64,
     /// Block cache, write buffers and recent log entries.
     pub storage: u64,
@@ -38,12 +42,13 @@ impl MemoryBudget {
     /// parts keep the minimum that the largest request or reply needs.
     pub fn divide(memory: u64, accelerator: Option<u64>, stores_nothing: bool) -> MemoryBudget {
         let mut budget = MemoryBudget {
-            headroom: PROGRAM_BYTES + memory / 16,
+            headroom: PROGRAM_BYTES + memory / 32,
             unauthenticated: LARGEST_REQUEST_BYTES,
             requests: (memory / 16).max(LARGEST_REQUEST_BYTES),
             replies: (memory / 8).max(REPLIES_BYTES_MIN),
             forwarded: (memory / 64).max(FORWARDED_BYTES_MIN),
             request_tokens: memory / 16,
+            effects: (memory / 16).max(EFFECTS_BYTES_MIN),
             accelerator: accelerator.unwrap_or(memory / 16),
             storage: memory / 8,
         };
@@ -57,8 +62,8 @@ impl MemoryBudget {
     }
 
     pub fn total(&self) -> u64 {
-        let MemoryBudget { headroom, unauthenticated, requests, replies, forwarded, .. } = *self;
-        let parts = [headroom, unauthenticated, requests, replies, 2 * forwarded];
+        let MemoryBudget { headroom, unauthenticated, requests, replies, forwarded, effects, .. } = *self;
+        let parts = [headroom, unauthenticated, requests, replies, 2 * forwarded, effects];
         parts.into_iter().chain([self.request_tokens, self.accelerator, self.storage]).fold(0, u64::saturating_add)
     }
 }

@@ -104,6 +104,7 @@ impl Node {
             meters: Meters::new(parts.replica_settings.throttling, replica_metrics.clone()),
             flushes: Arc::default(),
             request_tokens: Arc::default(),
+            effects_memory: Arc::default(),
             region_clocks: Arc::default(),
             settings: parts.replica_settings,
             metrics: replica_metrics,

@@ -6,6 +6,7 @@
 
 mod backlogs;
 mod check;
+mod effects_memory;
 mod handover;
 mod leader;
 mod machine;
@@ -29,6 +30,7 @@ mod watchers;
 
 pub use backlogs::{Backlog, Backlogs};
 pub use check::{Stored, StoredIndex, check_stored, check_stored_indexes, stored_partitions};
+pub use effects_memory::EffectsMemory;
 pub use handover::{HandoverGate, HandoverGuard};
 pub use metering::{CapacityRequest, ConsumedHalves, Meters, Throttling};
 pub use metrics::Metrics;

@@ -2,6 +2,7 @@
 
 use crate::{
     backlogs::Backlogs,
+    effects_memory::EffectsMemory,
     handover::HandoverGate,
     leader::Leader,
     machine::Machine,
@@ -59,6 +60,7 @@ pub struct Parts {
     pub flushes: Arc<Notify>,
     /// How many request tokens the replicas hold.
     pub request_tokens: Arc<AtomicUsize>,
+    pub effects_memory: Arc<EffectsMemory>,
     /// Set to the reason when the node must stop, as rows cannot be read or written any more.
     pub failure: Arc<watch::Sender<Option<String>>>,
 }

@@ -21,6 +21,8 @@ pub struct Settings {
     pub mark_every: Duration,
     /// Memory for the request tokens of all replicas of the node. Above it, leaders here throttle transactions that bring a new one.
     pub request_tokens_bytes_max: usize,
+    /// Memory for the effects in flight of all leaders of the node. Above it, they refuse large writes as overload.
+    pub effects_bytes_max: usize,
     /// Bytes of stream records that one partition may keep; above zero. At the quota, leaders here throttle its writes.
     pub stream_quota_bytes: u64,
     /// Whether strong reads may rely on the lease. `false`: they always ask a quorum.
@@ -39,6 +41,7 @@ impl Default for Settings {
             settle_max: Duration::from_secs(2),
             mark_every: Duration::from_secs(5),
             request_tokens_bytes_max: 256 << 20,
+            effects_bytes_max: 256 << 20,
             stream_quota_bytes: stator_partition::streams::STREAM_BYTES_MAX,
             lease_reads: true,
             throttling: Throttling::Count,

@@ -4,9 +4,9 @@
 //! same applied position. Only [`machine`](crate::machine) writes here.
 
 use crate::{
-    metering::Metering, metrics::Metrics, region_clocks::RegionClocks, replica::Parts, request::Request,
-    request_tokens::RequestTokens, rows, rows::ViewedRows, settings::Settings, snapshot::state_ranges,
-    watchers::Watchers,
+    effects_memory::EffectsMemory, metering::Metering, metrics::Metrics, region_clocks::RegionClocks, replica::Parts,
+    request::Request, request_tokens::RequestTokens, rows, rows::ViewedRows, settings::Settings,
+    snapshot::state_ranges, watchers::Watchers,
 };
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -90,6 +90,7 @@ pub(crate) struct Shared {
     /// Set before the rows may be dropped. Readers look at it after they have read.
     closed: AtomicBool,
     pub request_tokens: RequestTokens,
+    pub effects_memory: Arc<EffectsMemory>,
 }
 
 impl Shared {
@@ -120,6 +121,7 @@ impl Shared {
             broken: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             request_tokens: RequestTokens::new(parts.request_tokens.clone()),
+            effects_memory: parts.effects_memory.clone(),
         };
         shared.reload()?;
         Ok(shared)

@@ -4,6 +4,7 @@
 //! remaining replies are "try again", even if their entries are committed later.
 
 use crate::{
+    effects_memory::{self, Reservation},
     mailbox::Waiting,
     rows::{LiveRows, is_beyond_reach},
     settings::Settings,
@@ -57,6 +58,8 @@ pub(super) enum Turn {
 struct InFlight {
     number: EntryNumber,
     answers: Vec<Answer>,
+    /// Released when the entry is applied or the evaluation ends.
+    reservations: Vec<Reservation>,
 }
 
 pub(super) struct Evaluation {
@@ -147,11 +150,10 @@ impl Evaluation {
             let _ = reply_to.send(Err(Refusal::Throttled(throttled.clone())));
             return Turn::Taken;
         }
-        if lacks_room_for_token(shared, &request.command, &evaluated) {
-            shared.metrics.overloaded();
+        let Ok(reservation) = reserve_memory(shared, &request.command, &evaluated) else {
             let _ = reply_to.send(Err(Refusal::Overloaded));
             return Turn::Taken;
-        }
+        };
         // A repeat that changes nothing was paid for by the first attempt. A `Prepare` that succeeds without effects
         // is a first attempt that its repeat has overtaken.
         let is_duplicate = request.attempt == Attempt::Repeated || matches!(evaluated.reply, Ok(Reply::Prepared(_)));
@@ -167,6 +169,9 @@ impl Evaluation {
         };
         shared.watchers.tell(shared.partition, self.pack.number(&self.overlay), &effects);
         self.pack.add(effects, evaluated.timestamp, &mut self.overlay);
+        if let Some(reservation) = reservation {
+            self.in_flight_entry(self.overlay.last_entry()).reservations.push(reservation);
+        }
         let reply = admitted.map_err(Refusal::Throttled).and(evaluated.reply);
         self.hold(Answer { reply, reply_to, after: Some(self.overlay.last_entry()) });
         Turn::Taken
@@ -223,7 +228,7 @@ impl Evaluation {
     fn in_flight_entry(&mut self, number: EntryNumber) -> &mut InFlight {
         let at = self.in_flight.partition_point(|entry| entry.number < number);
         if self.in_flight.get(at).is_none_or(|entry| entry.number != number) {
-            self.in_flight.insert(at, InFlight { number, answers: Vec::new() });
+            self.in_flight.insert(at, InFlight { number, answers: Vec::new(), reservations: Vec::new() });
         }
         &mut self.in_flight[at]
     }
@@ -248,6 +253,8 @@ impl Evaluation {
             }
             self.overlay.release(notice.number);
             while let Some(entry) = self.in_flight.pop_front_if(|entry| entry.number <= notice.number) {
+                // Before the replies, so that the client's next write finds the room.
+                drop(entry.reservations);
                 entry.answers.into_iter().for_each(Answer::send);
             }
         }
@@ -260,6 +267,15 @@ impl Evaluation {
             answer.unavailable(reason);
         }
     }
+}
+
+/// Checks that the node has memory for the command's request token, and reserves memory for its effects.
+fn reserve_memory(shared: &Shared, command: &Command, evaluated: &Evaluated) -> Result<Option<Reservation>, Refusal> {
+    if lacks_room_for_token(shared, command, evaluated) {
+        shared.metrics.overloaded();
+        return Err(Refusal::Overloaded);
+    }
+    effects_memory::reserve(shared, command, evaluated.effects.as_ref())
 }
 
 /// Whether the command brings a new request token, and the node has no memory for more.

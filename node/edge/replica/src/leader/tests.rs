@@ -3,6 +3,7 @@
 use super::*;
 use crate::{machine::Machine, shared::Notice, testing::*};
 use stator_item::{NodeId, ReplicaId};
+use stator_partition::transactions::{Finish, Prepare, TransactionId};
 use tokio::sync::oneshot::{self, Receiver};
 
 fn waiting(node: &Node, command: impl Into<Command>) -> (Waiting, Receiver<Outcome>) {
@@ -77,4 +78,58 @@ async fn a_reply_goes_out_with_the_entry_that_it_was_evaluated_on() {
     assert_eq!(answered(), [1, 3]);
     evaluation.abandon("it is void");
     assert_unavailable(replies[2].try_recv().unwrap());
+}
+
+/// A node with room for two puts of [`LARGE`] bytes, and a replica on it.
+fn short_of_memory() -> (Node, Arc<Shared>) {
+    let mut node = Node::alone(1);
+    node.parts.settings.effects_bytes_max = 5 * LARGE / 2;
+    let shared = described(&node).shared;
+    (node, shared)
+}
+
+const LARGE: usize = 100_000;
+
+/// Evaluates a command into an entry of its own. Returns `false` if it is refused as overload.
+fn is_admitted(node: &Node, shared: &Shared, evaluation: &mut Evaluation, command: impl Into<Command>) -> bool {
+    let (command, mut reply) = waiting(node, command);
+    evaluation.evaluate(shared, command);
+    let has_entry = evaluation.close_entry().is_some();
+    assert_eq!(reply.try_recv().ok(), (!has_entry).then_some(Err(Refusal::Overloaded)));
+    has_entry
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_writes_beyond_the_nodes_budget_are_refused_until_effects_are_applied_or_abandoned() {
+    let (node, shared) = short_of_memory();
+    // Two evaluations stand for the leaders of two partitions.
+    let begin = || Evaluation::new(TERM, &shared.state.read(), EntryNumber(4));
+    let (mut one, mut other) = (begin(), begin());
+    let admits =
+        |evaluation: &mut Evaluation, name: &str, bytes| is_admitted(&node, &shared, evaluation, large(name, 1, bytes));
+    assert!(admits(&mut one, "a", LARGE) && admits(&mut one, "b", LARGE));
+    assert!(!admits(&mut other, "c", LARGE));
+    assert!(one.on_applied(&[Notice { term: TERM, number: EntryNumber(5), had_effect: true }]));
+    assert!(admits(&mut other, "c", LARGE) && !admits(&mut other, "d", LARGE));
+    one.abandon("leadership was lost");
+    drop(other);
+    let mut next = begin();
+    assert!(admits(&mut next, "e", 3 * LARGE), "a command above the budget fits if nothing is in flight");
+    assert!(!admits(&mut next, "f", LARGE));
+    assert!(admits(&mut next, "g", 1_000), "small writes are served");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_above_the_nodes_budget_is_prepared_and_finished_while_others_are_refused() {
+    let (node, shared) = short_of_memory();
+    let mut evaluation = Evaluation::new(TERM, &shared.state.read(), EntryNumber(4));
+    let birth = node.request(put("a", 1)).birth;
+    let id = |number| TransactionId { birth, number };
+    let part = |number, name: &str| {
+        Command::from(Prepare { transaction: id(number), ..prepare(large(name, 1, 3 * LARGE), None) })
+    };
+    let mut admits = |command: Command| is_admitted(&node, &shared, &mut evaluation, command);
+    assert!(admits(part(1, "a")) && admits(part(1, "b")));
+    assert!(!admits(part(2, "c")));
+    assert!(admits(Finish { transaction: id(1), committed: Some(birth.next(birth.wall_ms + 1_000, 0)) }.into()));
 }

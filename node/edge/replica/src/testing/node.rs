@@ -240,6 +240,7 @@ impl Node {
             region_clocks: Arc::default(),
             flushes: Arc::default(),
             request_tokens: Arc::default(),
+            effects_memory: Arc::default(),
             failure: Arc::default(),
         };
         Node { id, parts, clock, disk, wire }

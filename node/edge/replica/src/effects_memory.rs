@@ -1,0 +1,67 @@
+//! Bounds the effects that all leaders of a node have evaluated and not yet applied. See `docs/design/memory.md`.
+
+use crate::shared::Shared;
+use parking_lot::Mutex;
+use stator_catalog::SystemTable;
+use stator_partition::{Command, Refusal, effects::Effects, transactions::TransactionId};
+use std::sync::Arc;
+
+/// Effects up to this size are not counted, so ordinary writes are never refused and touch no shared state.
+const SMALL_BYTES_MAX: usize = 32 << 10;
+/// Effects up to this size may use the whole budget. Larger ones leave a quarter of it.
+const MEDIUM_BYTES_MAX: usize = 1 << 20;
+
+/// The large effects in flight on one node.
+#[derive(Default)]
+pub struct EffectsMemory(Mutex<Usage>);
+
+#[derive(Default)]
+struct Usage {
+    bytes: usize,
+    /// The transaction of the last reservation that found the budget unused. Its other `Prepare` commands are admitted
+    /// too, because otherwise a transaction that is larger than the budget would be refused on every retry.
+    first_transaction: Option<TransactionId>,
+}
+
+/// Counts one command's effects until it is dropped.
+pub(crate) struct Reservation {
+    memory: Arc<EffectsMemory>,
+    bytes: usize,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.memory.0.lock().bytes -= self.bytes;
+    }
+}
+
+/// Reserves memory for a command's effects. Returns `None` if they are too small to count.
+///
+/// # Errors
+/// `Overloaded` if a client's write does not fit. Other commands are counted even beyond the budget.
+pub(crate) fn reserve(
+    shared: &Shared,
+    command: &Command,
+    effects: Option<&Effects>,
+) -> Result<Option<Reservation>, Refusal> {
+    let bytes = effects.map_or(0, Effects::bytes);
+    if bytes <= SMALL_BYTES_MAX {
+        return Ok(None);
+    }
+    let is_system_table = shared.state.read().description().is_some_and(|table| SystemTable::is_name(&table.name));
+    let transaction = if let Command::Prepare(prepare) = command { Some(prepare.transaction) } else { None };
+    let budget = shared.settings.effects_bytes_max;
+    let limit = if bytes <= MEDIUM_BYTES_MAX { budget } else { budget - budget / 4 };
+    let mut usage = shared.effects_memory.0.lock();
+    let is_exempt = command.capacity_kind().is_none()
+        || is_system_table
+        || (transaction.is_some() && transaction == usage.first_transaction);
+    if usage.bytes == 0 {
+        usage.first_transaction = transaction;
+    } else if !is_exempt && usage.bytes + bytes > limit {
+        shared.metrics.overloaded();
+        return Err(Refusal::Overloaded);
+    }
+    usage.bytes += bytes;
+    Ok(Some(Reservation { memory: shared.effects_memory.clone(), bytes }))
+}
