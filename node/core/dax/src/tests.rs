@@ -1,5 +1,7 @@
 //! Bytes as AWS's clients send and expect them.
 
+mod repeats;
+
 use crate::{
     KeyTypes, WireError, read_condition, read_key, read_key_condition, read_projection, read_update, read_value,
     write_key, write_value,
