@@ -221,7 +221,7 @@ def test_a_cluster_is_upgraded_node_by_node_while_clients_work(former_cluster):
         works_on(clients)
         node.arguments = node.arguments[: -len(FORMER)]
         node.start().wait_ready()
-    wait_until(lambda: [node.status()["format"] for node in nodes] == [5, 5, 5], what="the new format")
+    wait_until(lambda: [node.status()["format"] for node in nodes] == [6, 6, 6], what="the new format")
     works_on(clients)
     end_without_loss(former_cluster, clients)
     is_refused_with_the_former_program(nodes[-1])
