@@ -1,4 +1,6 @@
-"""How long the backfill of a global index takes under the heaviest writes, and without any. Goal: at most 5 times as long.
+"""How long the backfill of a global index takes under the heaviest writes, and without any.
+
+Goal: at most 5 times as long.
 
     venv=$(setup/python)
     STATOR_BINARY=target/release/stator $venv/bin/python tests/python/index_backfill.py

@@ -24,7 +24,7 @@ WORST = 15
 
 
 def llvm(name):
-    """The path of an LLVM tool, or `None`. Its version must be the compiler's, because the format of profiles changes."""
+    """The path of an LLVM tool, or `None`. It must have the compiler's version, as the profile format changes."""
     version = re.search(r"LLVM version: (\d+)", subprocess.check_output(["rustc", "-vV"], text=True))[1]
     if installed := shutil.which(f"{name}-{version}"):
         return installed

@@ -174,7 +174,7 @@ def test_a_restore_to_a_time_before_expiry_has_the_expired_items(request, home, 
     assert items(client, f"{table_name}-latest") == []
 
 
-def test_an_incremental_export_of_a_global_table_has_the_expiries_of_its_period(home, away, client, table_name, tmp_path):
+def test_an_incremental_export_of_a_global_table_has_its_expiries(home, away, client, table_name, tmp_path):
     create_table(client, table_name)
     replicate(client, table_name)
     recover(client, table_name)
