@@ -17,6 +17,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+pub use claim::ClaimedTables;
 pub use commands::{
     CancellationReason, Cancelled, Check, Decide, Elsewhere, Finish, Finished, Forget, ForgetRequests, Intended,
     ItemVersion, PlacedGet, PlacedWrite, Prepare, Prepared, Repeated, ShowDecision, TransactGet, TransactGot,

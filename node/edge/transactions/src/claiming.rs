@@ -6,30 +6,46 @@
 
 use crate::coordinator::Coordinator;
 use stator_catalog::SystemTable;
-use stator_cluster::{ChangeError, Consistency, Deadline, system_table};
+use stator_cluster::{ChangeError, Consistency, Deadline, known_system_table, system_table};
 use stator_mutants::Mutant;
 use stator_partition::{
     Refusal,
-    transactions::{CancellationReason, RequestToken},
+    transactions::{CancellationReason, ClaimedTables, RequestToken},
 };
 
 impl Coordinator {
     /// Claims the request's token, if it has one. After an error the transaction must have no effect. `TokenMismatch`: another request has
     /// used the token within the last ten minutes. Returns whether the token had a claim before, as it has for a retry.
-    pub async fn claim(&self, request: Option<&RequestToken>, deadline: Deadline) -> Result<bool, Refusal> {
+    /// `Invalid` or `NoSuchTable`: an earlier attempt had another home table, see [`ClaimedTables`].
+    pub async fn claim(
+        &self,
+        request: Option<&RequestToken>,
+        tables: Option<ClaimedTables>,
+        deadline: Deadline,
+    ) -> Result<bool, Refusal> {
         let Some(request) = request.filter(|_| !stator_mutants::is(Mutant::ClaimNoTokens)) else { return Ok(false) };
         let table =
             system_table(&*self.tables, SystemTable::RequestTokens, deadline).await.map_err(|error| match error {
                 ChangeError::Refused(refusal) => Refusal::Unavailable(refusal.to_string()),
                 ChangeError::DeadlinePassed => Refusal::DeadlinePassed,
             })?;
-        let put = request.claim(self.environment.clock.wall_ms());
+        let put = request.claim(tables, self.environment.clock.wall_ms());
         let place = (table, put.key.token());
         match self.door.ask(place, put, Consistency::Strong, deadline).await {
             Ok(written) => Ok(written.old_bytes > 0),
-            Err(Refusal::ConditionFailed { .. }) => Err(Refusal::TokenMismatch),
+            Err(Refusal::ConditionFailed { old_item }) => Err(request.claim_refusal(tables, old_item.as_deref())),
             Err(Refusal::NoSuchTable) => Err(Refusal::Unavailable("request tokens have no table".to_owned())),
             Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// Lets the request be retried on new tables of the same names, after a first attempt that found a table deleted.
+    pub(crate) async fn reset_claim(&self, request: &RequestToken, tables: ClaimedTables, deadline: Deadline) {
+        let Some(table) = known_system_table(&*self.tables, SystemTable::RequestTokens) else { return };
+        let put = request.reset_claim(tables, self.environment.clock.wall_ms());
+        let place = (table, put.key.token());
+        if let Err(refusal) = self.door.ask(place, put, Consistency::Strong, deadline).await {
+            tracing::debug!(%refusal, "the claim of a request token still names a deleted table");
         }
     }
 }

@@ -19,8 +19,8 @@ use stator_partition::{
     items::Written,
     throttle::Throttled,
     transactions::{
-        CancellationReason, Cancelled, Committed, Decide, Decision, Elsewhere, Place, PlacedWrite, Prepare, Prepared,
-        Repeated, RequestToken, TransactOne, TransactionId, TransactionWrite, Verdict,
+        CancellationReason, Cancelled, ClaimedTables, Committed, Decide, Decision, Elsewhere, Place, PlacedWrite,
+        Prepare, Prepared, Repeated, RequestToken, TransactOne, TransactionId, TransactionWrite, Verdict,
     },
 };
 use std::{sync::Arc, time::Duration};
@@ -104,7 +104,7 @@ impl Coordinator {
         let (mut is_claimed, mut is_retry) = (request.is_none(), false);
         if let [part] = &parts[..] {
             // The one command also decides, so the token has to be claimed before.
-            is_retry = self.claim(request.as_ref(), deadline).await?;
+            is_retry = self.claim(request.as_ref(), None, deadline).await?;
             is_claimed = true;
             match self.write_one(part, &request, deadline).await {
                 Err(Refusal::TooLargeForOne) => {}
@@ -176,16 +176,34 @@ impl Coordinator {
     }
 
     async fn carry_out(&self, transaction: &Transaction) -> Result<Transacted, Refusal> {
-        let (home, elsewhere) = transaction.parts.split_at(1);
+        let elsewhere = &transaction.parts[1..];
         // The claim is made while participants prepare, so it costs a command but no time.
         let unclaimed = transaction.request.as_ref().filter(|_| !transaction.is_claimed);
-        let claim = self.claim(unclaimed, transaction.deadline);
+        let tables = transaction.claimed_tables();
+        let claim = self.claim(unclaimed, tables, transaction.deadline);
         let (claimed, prepared) = join(claim, self.prepare(transaction, elsewhere)).await;
         let is_retry = match claimed {
             Ok(was_claimed) => was_claimed || transaction.is_retry,
             Err(refusal) => return self.ended(transaction, elsewhere, Err(refusal.into())).await,
         };
-        let retryable = move |refusal: Refusal| retryable_if_throttled(refusal, is_retry);
+        let outcome = self.decide_and_finish(transaction, prepared).await;
+        if !is_retry
+            && matches!(outcome, Err(Refusal::NoSuchTable))
+            && let Some((request, tables)) = unclaimed.zip(tables)
+        {
+            // Boxed, because it is rare and would enlarge the future of every transaction.
+            Box::pin(self.reset_claim(request, tables, transaction.deadline)).await;
+        }
+        outcome.map_err(|refusal| retryable_if_throttled(refusal, is_retry))
+    }
+
+    /// `prepared` has the answers of all participants but the home. The request's token is claimed.
+    async fn decide_and_finish(
+        &self,
+        transaction: &Transaction,
+        prepared: Vec<Result<Reply, Refusal>>,
+    ) -> Result<Transacted, Refusal> {
+        let (home, elsewhere) = transaction.parts.split_at(1);
         let is_prepared = |outcome: &Result<Reply, Refusal>| {
             matches!(outcome, Ok(Reply::Prepared(_))) || stator_mutants::is(Mutant::CommitUnprepared)
         };
@@ -193,7 +211,7 @@ impl Coordinator {
             match self.decide_with_writes(transaction, &prepared).await {
                 // The home's writes do not fit one entry. So the home prepares like the others, and finishes in several entries.
                 Err(Stop::Refused(Refusal::TooLargeForOne)) => {}
-                outcome => return self.ended(transaction, elsewhere, outcome).await.map_err(retryable),
+                outcome => return self.ended(transaction, elsewhere, outcome).await,
             }
         }
         // Also if another partition has cancelled: the reply has the reasons for all items, those of the home as well.
@@ -203,7 +221,7 @@ impl Coordinator {
             Ok(prepared) => self.commit(transaction, prepared).await,
             Err(stop) => Err(stop),
         };
-        self.ended(transaction, &transaction.parts, outcome).await.map_err(retryable)
+        self.ended(transaction, &transaction.parts, outcome).await
     }
 
     /// Removes the intents of a transaction that was not decided. Only its coordinator could commit it, so it has no effect.
@@ -354,6 +372,10 @@ impl Part<TransactionWrite> {
 }
 
 impl Transaction {
+    fn claimed_tables(&self) -> Option<ClaimedTables> {
+        ClaimedTables::of(self.id, self.home.table, self.parts.iter().map(|part| part.place.table))
+    }
+
     fn writes_count(&self) -> usize {
         self.parts.iter().map(|part| part.items.len()).sum()
     }

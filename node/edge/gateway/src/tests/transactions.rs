@@ -163,6 +163,30 @@ async fn a_transaction_finds_a_table_made_again() {
 }
 
 #[tokio::test]
+async fn retry_is_not_applied_again_after_the_table_of_its_first_item_is_recreated() {
+    let (edge, mut client) = begin().await;
+    let other = json!({"TableName": "other", "BillingMode": "PAY_PER_REQUEST",
+        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}]});
+    client.ok("CreateTable", other).await;
+    let key = json!({"id": {"S": "a"}});
+    let mut add_to_other = add("a");
+    add_to_other["Update"]["TableName"] = json!("other");
+    add_to_other["Update"]["Key"] = key.clone();
+    let request = |token: &str| json!({"TransactItems": [add("a"), add_to_other], "ClientRequestToken": token});
+    client.ok("TransactWriteItems", request("first")).await;
+    edge.world.lag();
+    client.ok("DeleteTable", json!({"TableName": "music"})).await;
+    client.create_table().await;
+    // A new request succeeds, although the node tries the deleted table first.
+    client.ok("TransactWriteItems", request("second")).await;
+    let refused = client.call("TransactWriteItems", request("first")).await;
+    assert_eq!(refused.error(), (400, "ValidationException".into()));
+    let got = client.ok("GetItem", json!({"TableName": "other", "Key": key})).await;
+    assert_eq!(got["Item"]["plays"], json!({"N": "2"}));
+}
+
+#[tokio::test]
 async fn what_cannot_be_done_is_told() {
     let (edge, mut client) = begin().await;
     let many: Vec<Json> = (0..20).map(|number| put(&format!("artist {number}"), 1)).collect();

@@ -253,3 +253,13 @@ async fn throttling_cancels_a_first_attempt_but_not_a_retry() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn deleted_table_resets_the_claim_of_a_first_attempt_but_not_of_a_retry() {
+    for (old_bytes, end) in [(0, "claim > reply"), (1, "reply")] {
+        let claimed = Reply::Written(Written { old_bytes, ..Written::default() });
+        let partitions = Partitions::new().answers("claim", claimed).refuses("decide a", Refusal::NoSuchTable);
+        let story = format!("claim, prepare c > decide a > drop c > {end}");
+        assert_eq!(partitions.write(&deletes("ac"), request()).await, (Err(Refusal::NoSuchTable), story));
+    }
+}

@@ -44,7 +44,7 @@ async fn in_one_partition_the_token_is_claimed_before_the_one_command() {
         assert_eq!(partitions.write(&writes, request.clone()).await, (written(&writes), story.to_owned()));
         let one = TransactOne { writes: of(&writes, &[0, 1, 2]), request: request.clone(), elsewhere: None };
         assert_eq!(commands(&partitions, "write"), [one.into()]);
-        let Some(put) = request.map(|request| request.claim(NOW_MS)) else { continue };
+        let Some(put) = request.map(|request| request.claim(None, NOW_MS)) else { continue };
         let table = known_system_table(&*partitions, SystemTable::RequestTokens).expect("it was made");
         let claim = partitions.sent("claim").remove(0);
         assert_eq!((claim.place, claim.command), (Place { table, token: put.key.token() }, put.into()));
