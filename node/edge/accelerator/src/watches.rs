@@ -202,7 +202,7 @@ impl Conversation {
             let question = stator_format::encode(&question, 64).into();
             let reply = network.call(self.leader, Service::Caches, question, QUESTION_MAX).await;
             // A process that ended has forgotten what it lent.
-            let is_gone = matches!(reply, Err(NetworkError::Unreachable(..)));
+            let is_gone = matches!(reply, Err(NetworkError::Unreachable(..) | NetworkError::NotSent(..)));
             let answer = reply.ok().and_then(|reply| stator_format::decode::<Answer>(&reply).ok());
             let now = environment.clock.elapsed();
             match answer {

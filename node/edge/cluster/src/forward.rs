@@ -82,7 +82,7 @@ impl Forwarder {
     }
 
     /// The receiver has the time `left` for the command. After an error of the network the command may have had its
-    /// effect or not.
+    /// effect or not, unless it was not sent: then the error is `NotLeader`, so that the caller tries another node.
     ///
     /// A read waits longer, up to `total_left`, while large replies of that node keep arriving. Its own reply is
     /// queued behind them, and a retry would only add a second copy to a link that is already full.
@@ -104,7 +104,10 @@ impl Forwarder {
                 () = self.no_large_reply_for(to, left) => Err(NetworkError::TimedOut(to)),
             }
         };
-        let bytes = reply.map_err(|error| Refusal::Unavailable(error.to_string()))?;
+        let bytes = reply.map_err(|error| match error {
+            NetworkError::NotSent(..) | NetworkError::Overloaded(_) => Refusal::NotLeader { leader: None },
+            error => Refusal::Unavailable(error.to_string()),
+        })?;
         if bytes.len() >= LARGE_REPLY_BYTES_MIN {
             self.large_reply_at.lock().insert(to, self.environment.clock.elapsed());
         }

@@ -23,12 +23,15 @@ pub enum Service {
     Conflicts = 6,
 }
 
-/// Why a message has no answer. After either, the receiver may or may not have acted.
+/// Why a message has no answer. The receiver may have acted, except after `NotSent` and `Overloaded`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NetworkError {
     /// The node cannot be reached now; nothing says whether the message arrived.
     #[error("node {0} is unreachable: {1}")]
     Unreachable(NodeId, String),
+    /// There is no connection to the node: the message was not sent.
+    #[error("node {0} is unreachable: {1}")]
+    NotSent(NodeId, String),
     /// No answer within the deadline.
     #[error("node {0} did not answer in time")]
     TimedOut(NodeId),

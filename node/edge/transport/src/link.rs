@@ -74,7 +74,7 @@ impl Link {
         let begun = local.environment.clock.elapsed();
         let (call, answer) = match self.pending.enter(local.limits.calls_max) {
             Ok(entered) => entered,
-            Err(NotEntered::Ended(end)) => return Err(NetworkError::Unreachable(to, end.reason)),
+            Err(NotEntered::Ended(end)) => return Err(NetworkError::NotSent(to, end.reason)),
             Err(NotEntered::Full) => {
                 metrics.overloads.inc();
                 return Err(NetworkError::Overloaded(to));
@@ -99,6 +99,7 @@ impl Link {
                         Ok(Ok(body)) => Ok(body),
                         Ok(Err(Failure::Refused(reason))) => Err(NetworkError::Refused(to, reason)),
                         Ok(Err(Failure::Lost(reason))) => Err(NetworkError::Unreachable(to, reason)),
+                        Ok(Err(Failure::NotSent(reason))) => Err(NetworkError::NotSent(to, reason)),
                         Err(_) => Err(NetworkError::Unreachable(to, "the link was dropped".to_owned())),
                     }
                 }

@@ -253,9 +253,9 @@ impl Network for TonicNetwork {
         }
         let peer = local.addresses.peer(to);
         Box::pin(async move {
-            let unreachable = |reason: String| NetworkError::Unreachable(to, reason);
-            let peer = peer.ok_or_else(|| unreachable("its address is not known here".to_owned()))?;
-            let link = peer.link(&local, Lane::of(service)).map_err(unreachable)?;
+            let not_sent = |reason: String| NetworkError::NotSent(to, reason);
+            let peer = peer.ok_or_else(|| not_sent("its address is not known here".to_owned()))?;
+            let link = peer.link(&local, Lane::of(service)).map_err(not_sent)?;
             link.call(&local, message).await
         })
     }

@@ -15,6 +15,8 @@ pub(crate) enum Failure {
     Refused(String),
     /// The link ended.
     Lost(String),
+    /// The link ended before its handshake was complete, and no call is sent before that.
+    NotSent(String),
 }
 
 /// How a link ended.
@@ -85,8 +87,10 @@ impl Pending {
     /// The link is over: so are all its calls, and there will be no more.
     pub fn end(&self, end: End) {
         let mut state = self.0.lock();
+        let reason = end.reason.clone();
+        let failure = if end.stood.is_some() { Failure::Lost(reason) } else { Failure::NotSent(reason) };
         for caller in std::mem::take(&mut state.calls).into_values() {
-            let _ = caller.send(Err(Failure::Lost(end.reason.clone())));
+            let _ = caller.send(Err(failure.clone()));
         }
         state.end = Some(end);
     }

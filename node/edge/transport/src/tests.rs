@@ -132,7 +132,11 @@ impl Node {
     /// The reason why `to` is unreachable.
     async fn unreachable(&self, to: u64) -> String {
         match self.call(to, "are you there").await {
-            Err(NetworkError::Unreachable(node, reason)) if node == NodeId(to) => reason,
+            Err(NetworkError::Unreachable(node, reason) | NetworkError::NotSent(node, reason))
+                if node == NodeId(to) =>
+            {
+                reason
+            }
             other => panic!("not unreachable: {other:?}"),
         }
     }

@@ -41,7 +41,9 @@ fn beginnings() -> Vec<(Vec<Fate>, Attempt)> {
     vec![
         (vec![], Attempt::First),
         (vec![not_leader(None), refused(Refusal::StaleEpoch { current: 2 })], Attempt::First),
+        (vec![Fate::NotSent], Attempt::First),
         (vec![Fate::Lost], Attempt::Repeated),
+        (vec![Fate::Lost, Fate::NotSent], Attempt::Repeated),
         (vec![Fate::Answered(ms(1), vec![255].into())], Attempt::Repeated),
         (vec![refused(Refusal::DeadlinePassed)], Attempt::Repeated),
         (vec![unavailable(), not_leader(Some(4)), refused(Refusal::StaleEpoch { current: 2 })], Attempt::Repeated),
@@ -196,6 +198,7 @@ fn attempts_get_rarer_and_end_with_the_deadline() {
         let (node, table) = far(bench).await;
         for (fate, within, count, refusal) in [
             (not_leader(None), 2_500, 25..40, Refusal::NotLeader { leader: None }),
+            (Fate::NotSent, 2_500, 25..40, Refusal::NotLeader { leader: None }),
             (Fate::Lost, 2_500, 3..4, Refusal::DeadlinePassed),
             (done(), 0, 0..1, Refusal::DeadlinePassed),
         ] {

@@ -35,6 +35,8 @@ impl Call {
 #[derive(Clone)]
 pub(crate) enum Fate {
     Lost,
+    /// There is no connection, which the sender notices after a millisecond.
+    NotSent,
     /// The receiver does its part, and the answer takes so long.
     Late(Duration),
     /// The test answers instead, after that time.
@@ -154,6 +156,10 @@ impl Network for Plug {
         let call = async move {
             let (delay, answer) = match wires.fate(from, to, service, &body) {
                 Fate::Lost => pending().await,
+                Fate::NotSent => {
+                    sleep(ms(1)).await;
+                    return Err(NetworkError::NotSent(to, "connection refused".to_owned()));
+                }
                 Fate::Late(delay) => (delay, wires.deliver(from, to, service, body).await),
                 Fate::Answered(delay, answer) => (delay, Some(answer)),
             };

@@ -12,7 +12,7 @@ async fn a_restarted_node_is_found_at_its_old_address() {
     two.network.stop(AMPLE).await;
     drop(two);
     eventually("the end is noticed", async || one.call_for(2, "gone", SHORT).await.is_err()).await;
-    assert!(matches!(one.call(2, "gone").await, Err(NetworkError::Unreachable(..))));
+    assert!(matches!(one.call(2, "gone").await, Err(NetworkError::Unreachable(..) | NetworkError::NotSent(..))));
 
     let two = Spec { start: 2, ..Spec::node(2) }.start_at(&address).await;
     one.reach(2).await;
@@ -61,7 +61,7 @@ async fn a_link_that_falls_silent_is_replaced() {
     proxy.swallow();
     assert_eq!(one.call_for(2, "lost", SHORT).await, Err(NetworkError::TimedOut(NodeId(2))));
     // Fails with the link, long before its deadline.
-    assert!(matches!(one.call(2, "lost").await, Err(NetworkError::Unreachable(..))));
+    assert!(matches!(one.call(2, "lost").await, Err(NetworkError::Unreachable(..) | NetworkError::NotSent(..))));
     one.reach(2).await;
     assert_eq!(proxy.connections.load(Ordering::SeqCst), 2);
 }
@@ -82,7 +82,25 @@ async fn a_node_that_stops_answers_what_it_has_begun() {
     };
     let (answer, ()) = tokio::join!(call, stop);
     assert!(answer.is_ok(), "{answer:?}");
-    assert!(matches!(one.call(2, "after").await, Err(NetworkError::Unreachable(..))));
+    assert!(matches!(one.call(2, "after").await, Err(NetworkError::Unreachable(..) | NetworkError::NotSent(..))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_fails_as_not_sent_only_if_it_cannot_have_arrived() {
+    let (one, two) = pair(Spec::node(1), Spec::node(2)).await;
+    assert!(matches!(one.call(3, "no address").await, Err(NetworkError::NotSent(..))));
+    // No process listens on port 1.
+    one.network.introduce(NodeId(3), "127.0.0.1:1");
+    assert!(matches!(one.call(3, "no connection").await, Err(NetworkError::NotSent(..))));
+
+    let gate = Gate::closed();
+    two.network.serve(Service::Forward, gate.clone());
+    let stop = async {
+        eventually("the handler", async || gate.begun() == 1).await;
+        one.network.local.stop.cancel();
+    };
+    let (answer, ()) = tokio::join!(one.call(2, "arrived"), stop);
+    assert!(matches!(answer, Err(NetworkError::Unreachable(..))), "{answer:?}");
 }
 
 /// Passes bytes on. Told to swallow, it keeps the connections that it has and passes nothing more on them.
