@@ -16,7 +16,7 @@ use stator_api::{
 use stator_catalog::{GlobalIndex, TableDescription};
 use stator_item::size::ITEM_BYTES_MAX;
 use stator_mutants::Mutant;
-use stator_partition::{Refusal, Reply};
+use stator_partition::{Refusal, RefusalKind, Reply};
 use std::sync::Arc;
 
 /// Of a batch, in the order of its commands.
@@ -30,6 +30,20 @@ fn global_index<'a>(table: &'a TableDescription, name: Option<&str>) -> Option<&
 /// Records the commands of a batch for the audit log, and sends them to their partitions.
 pub(crate) async fn submit_batch(handler: &OperationHandler<'_>, commands: Vec<BatchCommand>) -> Outcomes {
     fan_out::batch(handler.door, Trail::batch(handler, commands), &handler.call.reply_memory, handler.deadline).await
+}
+
+/// Whether a table of the batch is deleted. A new table may have its name, if this node's copy of the catalog is old.
+fn met_deleted_table(outcomes: &[Result<Reply, Refusal>]) -> bool {
+    outcomes.iter().any(|outcome| matches!(outcome, Err(Refusal::NoSuchTable)))
+}
+
+/// Whether a write certainly had no effect.
+fn had_no_effect(outcome: &Result<Reply, Refusal>) -> bool {
+    match outcome {
+        Ok(_) => false,
+        Err(Refusal::NoSuchTable | Refusal::NotLeader { .. }) => true,
+        Err(refusal) => refusal.kind() != RefusalKind::Other,
+    }
 }
 
 impl OperationHandler<'_> {
@@ -117,18 +131,33 @@ impl OperationHandler<'_> {
     /// Carries out a BatchGetItem: the tables, and the outcomes of its commands.
     pub(crate) async fn read_batch(&mut self, input: &BatchGetItem) -> Result<(TablesByName, Outcomes), ApiError> {
         let operation = self.operation;
-        let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
-        let outcomes = submit_batch(self, input.commands(&tables)?).await;
-        Ok((tables, outcomes))
+        let mut is_refreshed = false;
+        loop {
+            let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
+            let outcomes = submit_batch(self, input.commands(&tables)?).await;
+            if is_refreshed || !met_deleted_table(&outcomes) {
+                return Ok((tables, outcomes));
+            }
+            self.refresh_catalog().await?;
+            is_refreshed = true;
+        }
     }
 
     /// Carries out a BatchWriteItem: the tables, and the outcomes of its commands.
     pub(crate) async fn write_batch(&mut self, input: &BatchWriteItem) -> Result<(TablesByName, Outcomes), ApiError> {
         let operation = self.operation;
-        let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
-        let commands = self.with_writer(input.commands(&tables)?);
-        let outcomes = submit_batch(self, commands).await;
-        Ok((tables, outcomes))
+        let mut is_refreshed = false;
+        loop {
+            let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
+            let commands = self.with_writer(input.commands(&tables)?);
+            let outcomes = submit_batch(self, commands).await;
+            // If other writes succeeded, those on the deleted table are reported as unprocessed.
+            if is_refreshed || !met_deleted_table(&outcomes) || !outcomes.iter().all(had_no_effect) {
+                return Ok((tables, outcomes));
+            }
+            self.refresh_catalog().await?;
+            is_refreshed = true;
+        }
     }
 
     /// Notes in each command whether a function writes.

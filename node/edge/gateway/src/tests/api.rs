@@ -167,10 +167,13 @@ async fn a_new_table_is_listed_by_a_node_that_has_not_heard_of_it() {
 /// The node's copy of the catalog still has the table that was deleted, not the one of the same name that came after.
 #[tokio::test]
 async fn a_table_made_again_under_its_name_is_found() {
+    let key = json!({"artist": {"S": "Bach"}, "song": {"S": "Air"}});
     let statement = |text: &str| json!({"Statement": text});
     for (operation, body) in [
         ("PutItem", put("Bach", "Air")),
         ("Scan", json!({"TableName": "music"})),
+        ("BatchGetItem", json!({"RequestItems": {"music": {"Keys": [key]}}})),
+        ("BatchWriteItem", json!({"RequestItems": {"music": [{"PutRequest": {"Item": key}}]}})),
         ("ExecuteStatement", statement("INSERT INTO music VALUE {'artist': 'Bach', 'song': 'Air'}")),
         ("ExecuteStatement", statement("SELECT * FROM music WHERE artist = 'Bach'")),
     ] {
