@@ -56,7 +56,8 @@ pub(crate) struct Attempts {
 
 impl Attempts {
     /// The refusal as the caller gets it. After `NoSuchTable` callers take a write for one without effect, and may repeat it on a new table
-    /// of that name. So if an earlier attempt may have had its effect, the caller gets another refusal.
+    /// of that name. So if an earlier attempt may have had its effect, the caller gets `DeadlinePassed`.
+    /// Not `Unavailable`: DAX clients take that for "not applied", too, and send the write again.
     ///
     /// A client's write that found no leader until its deadline ends with `NotLeader`, because its outcome is known.
     fn told(&self, command: &Command, refusal: Refusal) -> Refusal {
@@ -67,7 +68,7 @@ impl Attempts {
             Refusal::DeadlinePassed if writes && self.latest == Attempt::First && self.tries > 0 => {
                 Refusal::NotLeader { leader: None }
             }
-            Refusal::NoSuchTable if is_open => Refusal::Unavailable("its table went meanwhile".to_owned()),
+            Refusal::NoSuchTable if is_open => Refusal::DeadlinePassed,
             refusal => refusal,
         }
     }

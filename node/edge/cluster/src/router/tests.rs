@@ -110,14 +110,14 @@ fn a_write_that_may_have_been_made_is_not_told_that_there_is_no_table() {
             {
                 bench.wires.script([fates.clone(), vec![refused(Refusal::NoSuchTable)]].concat());
                 match submit(&node, table, command).await {
-                    Err(Refusal::Unavailable(_)) if writes && attempt == Attempt::Repeated => {}
+                    Err(Refusal::DeadlinePassed) if writes && attempt == Attempt::Repeated => {}
                     Err(Refusal::NoSuchTable) if !writes || attempt == Attempt::First => {}
                     other => panic!("{other:?}; writes: {writes}, {attempt:?}"),
                 }
             }
         }
         let (outcome, ()) = tokio::join!(submit(&node, table, write("a")), bench.delete_table("t"));
-        assert!(matches!(outcome, Err(Refusal::Unavailable(_))), "{outcome:?}");
+        assert_eq!(outcome, Err(Refusal::DeadlinePassed));
         assert_eq!(submit(&node, table, write("a")).await, Err(Refusal::NoSuchTable));
     });
 }
