@@ -25,9 +25,9 @@ const HOME: &str = "home";
 const NEWEST: &str = "newest";
 const ATTEMPT: &str = "attempt";
 
-const HOME_RECREATED: &str = "The table of the first item was deleted and created again after this ClientRequestToken was \
-                              first used. The earlier request may have been applied to the other tables: read their \
-                              items before you send it with a new token";
+const HOME_RECREATED: &str = "The table of the first item was deleted and created again after this ClientRequestToken \
+                              was first used. The earlier request may have been applied to the other tables: read \
+                              their items before you send it with a new token";
 
 /// The tables of a transaction that has more than one. Only the home's table remembers that the request committed, so
 /// a retry must not reach a new table of that name while one of the other tables is still the same.
