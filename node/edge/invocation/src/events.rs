@@ -73,7 +73,7 @@ impl Dispatcher {
         queues.rotate_left(first);
         let mut head_ends = Vec::new();
         for queue in queues {
-            if self.slots.free() == 0 {
+            if self.slots.is_full() {
                 return;
             }
             if let Some(end) = self.start_page(queue, None, HEAD_PAGE).await {

@@ -11,7 +11,8 @@ pub struct Settings {
     pub retry_waits: [Duration; 2],
     /// How long an event waits if its function could not be called, at first and at most. Default: 1 second and 5 minutes.
     pub throttle_waits: [Duration; 2],
-    /// Most events that a node works on at once; one function gets at most half. Default 64.
+    /// Slots for events that all functions of a node share; one function gets at most half. If none is free, a function
+    /// without a slot still gets one, up to four times this number in total. Default 64.
     pub events_max: usize,
     /// How often a node looks for events that are due. Default 200 ms.
     pub events_look_every: Duration,

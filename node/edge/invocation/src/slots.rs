@@ -3,6 +3,9 @@
 use crate::queue::EventId;
 use std::collections::BTreeMap;
 
+/// Functions without a slot may exceed the capacity up to this multiple, which bounds the payloads in memory.
+const OVERCOMMIT: usize = 4;
+
 /// The events that this node works on.
 pub(crate) struct Slots {
     capacity: usize,
@@ -15,15 +18,18 @@ impl Slots {
         Slots { capacity, taken: BTreeMap::new() }
     }
 
-    pub fn free(&self) -> usize {
-        self.capacity.saturating_sub(self.taken.len())
+    /// Whether no function can get a slot.
+    pub fn is_full(&self) -> bool {
+        self.taken.len() >= self.capacity.saturating_mul(OVERCOMMIT)
     }
 
     /// Takes a slot, unless the event has one or its function already holds as many as are free. So a slow function
     /// leaves half of the slots to the others (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
+    /// Seven slow functions still use up 64 slots, so a function's first slot does not need a free one.
     pub fn take(&mut self, event: &EventId, function: &str) -> bool {
         let held = self.taken.values().filter(|holder| *holder == function).count();
-        if held >= self.free() || self.taken.contains_key(event) {
+        let free = self.capacity.saturating_sub(self.taken.len());
+        if held >= free.max(1) || self.is_full() || self.taken.contains_key(event) {
             return false;
         }
         self.taken.insert(event.clone(), function.to_owned());
@@ -45,6 +51,18 @@ mod tests {
         let taken = ["a", "b", "c"]
             .map(|function| (0..100).filter(|number| slots.take(&(*number, function.to_owned()), function)).count());
         assert_eq!(taken, [32, 16, 8]);
+    }
+
+    #[test]
+    fn a_function_gets_one_slot_after_others_have_used_up_the_capacity() {
+        let mut slots = Slots::new(64);
+        let taken: Vec<usize> = (0..300)
+            .map(|function| format!("f{function}"))
+            .map(|function| (0..40).filter(|number| slots.take(&(*number, function.clone()), &function)).count())
+            .collect();
+        assert_eq!(taken[..9], [32, 16, 8, 4, 2, 1, 1, 1, 1]);
+        assert_eq!(taken.iter().sum::<usize>(), 256);
+        assert!(slots.is_full());
     }
 
     #[test]
