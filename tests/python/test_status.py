@@ -170,6 +170,26 @@ def test_a_function_that_is_mended_is_well_without_a_further_write(alone, stream
     functions.delete_event_source_mapping(UUID=mapping)
 
 
+def test_a_blocked_mapping_is_listed_as_unfinished_work_until_it_is_deleted(alone, streamed):
+    (node,), functions = alone.nodes, lambda_client(alone)
+    create_function(alone, "blocked")
+    source = {"EventSourceArn": streamed["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
+    mapping = functions.create_event_source_mapping(FunctionName="blocked", **source)["UUID"]
+    name = f"mapping {mapping} from table {streamed['TableName']} to function blocked"
+
+    def listed():
+        return [work for work in node.status()["work"] if work["name"] == name]
+
+    try:
+        [work] = wait_until(lambda: [work for work in listed() if work["idle_ms"] > 0], what="the mapping's work")
+        assert (work["kind"], work["state"]) == ("mapping", "running")
+        assert alone.metric('stator_work_oldest_age_seconds{kind="mapping"}') > 0
+        assert re.search(r'^stator_work_stalled_seconds\{kind="mapping",work=""\} 0', node.metrics(), re.MULTILINE)
+    finally:
+        functions.delete_event_source_mapping(UUID=mapping)
+    wait_until(lambda: not listed(), what="the end of the mapping's work")
+
+
 def test_a_key_is_told_no_more_than_the_api_tells_it(alone, streamed):
     (node,), client, table = alone.nodes, alone.client(), streamed["TableName"]
     user, tail = new_key(node), ["tail", table, "--from", "beginning", "--limit", 1]

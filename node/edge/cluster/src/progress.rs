@@ -53,7 +53,7 @@ pub enum WorkState {
     /// A user has disabled it.
     Paused,
     /// It waits for a retry that is not due yet, or for other work. It stalls only if that work is named with
-    /// [`PendingWork::depends_on`], and no node runs it.
+    /// [`PendingWork::depends_on`] and no node runs it, or by [`PendingWork::idle_for`].
     Waiting,
     Running,
     Stalled,
@@ -79,6 +79,7 @@ pub struct PendingWork {
     position: u64,
     state: WorkState,
     age: AgeSource,
+    idle_min: Duration,
     dependencies: &'static [WorkKind],
     is_unreadable: bool,
 }
@@ -93,6 +94,7 @@ impl PendingWork {
             position: 0,
             state: WorkState::Running,
             age: AgeSource::FirstSeen,
+            idle_min: Duration::ZERO,
             dependencies: &[],
             is_unreadable: false,
         }
@@ -118,6 +120,12 @@ impl PendingWork {
     /// For work that has a timestamp. The age is only shown, and never makes work count as stalled.
     pub fn with_age(self, age: Duration) -> PendingWork {
         PendingWork { age: AgeSource::Known(age), ..self }
+    }
+
+    /// For work whose own state shows that it has not advanced for at least this long, whatever its position. The time
+    /// counts towards a stall, so it must not come from the wall clock.
+    pub fn idle_for(self, idle_min: Duration) -> PendingWork {
+        PendingWork { idle_min, ..self }
     }
 
     pub fn waiting_if(self, is_waiting: bool) -> PendingWork {
@@ -196,7 +204,7 @@ impl Tracked {
     }
 
     fn report(&self, now: Duration) -> WorkReport {
-        let (kind, idle) = (self.work.id.kind, now.saturating_sub(self.advanced_at));
+        let (kind, idle) = (self.work.id.kind, now.saturating_sub(self.advanced_at).max(self.work.idle_min));
         let age = match self.work.age {
             AgeSource::FirstSeen => now.saturating_sub(self.first_seen),
             AgeSource::Log { .. } => now.saturating_sub(self.log_samples.front().map_or(now, |(_, seen)| *seen)),

@@ -118,6 +118,6 @@ impl Invoker for Functions {
     }
 
     fn pending_events(&self, deadline: Deadline) -> BoxFuture<'_, Vec<stator_cluster::progress::PendingWork>> {
-        Box::pin(crate::backlog::pending_events(&self.queue, deadline))
+        Box::pin(crate::backlog::pending_events(&self.queue, &self.settings, deadline))
     }
 }

@@ -56,6 +56,15 @@ fn replica_dependencies(catalog: &Catalog, global: &GlobalTable) -> &'static [Wo
     }
 }
 
+/// The work that may keep a table in this status. A restore may itself wait for the copy of its source.
+fn status_dependencies(status: TableStatus) -> &'static [WorkKind] {
+    match status {
+        TableStatus::Creating => &[WorkKind::Restore, WorkKind::Import, WorkKind::ArchiveCopy],
+        TableStatus::Deleting => &[WorkKind::Backup, WorkKind::ArchiveCopy, WorkKind::ArchiveLog],
+        TableStatus::Active | TableStatus::Updating => &[],
+    }
+}
+
 /// Whether the partitions are still copying their items for the chain.
 fn is_copying(catalog: &Catalog, table: TableId, chain: ChainId) -> bool {
     catalog.archive.chain(table, chain).is_some_and(|chain| chain.is_written() && !chain.is_copied())
@@ -69,7 +78,8 @@ fn table_changes(catalog: &Catalog, table: &TableDescription, pending: &mut Vec<
             TableStatus::Deleting => ("deletion", catalog.archive.is_writing(table.id)),
             _ => ("update", false),
         };
-        pending.push(change(name).at((name, table.version)).waiting_if(is_waiting));
+        let change = change(name).at((name, table.version)).waiting_if(is_waiting);
+        pending.push(change.depends_on(status_dependencies(table.status)));
         return;
     }
     if table.time_to_live.as_ref().is_some_and(|time_to_live| time_to_live.is_changing()) {
@@ -162,5 +172,31 @@ fn replica_moves(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
             None => "replica move of the catalog".to_owned(),
         };
         pending.push(PendingWork::new(WorkId::in_partition(WorkKind::ReplicaMove, id, 0), name));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use stator_cluster::progress::{Progress, WorkState};
+    use std::time::Duration;
+
+    #[test]
+    fn waiting_table_is_stalled_unless_its_dependency_runs() {
+        let cases = [
+            (TableStatus::Creating, WorkKind::Import, WorkState::Waiting),
+            (TableStatus::Creating, WorkKind::Backup, WorkState::Stalled),
+            (TableStatus::Deleting, WorkKind::Backup, WorkState::Waiting),
+            (TableStatus::Deleting, WorkKind::Import, WorkState::Stalled),
+        ];
+        for (status, running, expected) in cases {
+            let progress = Progress::default();
+            progress.set_idle_kinds(WorkKind::ALL.into_iter().filter(|kind| *kind != running).collect());
+            let table = work(WorkKind::Table, 1, String::new()).waiting_if(true);
+            let pending = vec![table.depends_on(status_dependencies(status))];
+            progress.update(pending.clone(), Duration::ZERO);
+            progress.update(pending, 2 * WorkKind::Table.stall_limit());
+            assert_eq!(progress.reports()[0].state, expected, "{status:?} while {running:?} runs");
+        }
     }
 }

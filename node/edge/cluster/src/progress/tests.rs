@@ -106,6 +106,14 @@ fn waiting_jobs_excuse_a_queued_job_only_if_they_fill_all_slots() {
 }
 
 #[test]
+fn work_that_is_postponed_again_and_again_is_stalled_by_its_own_idle_time() {
+    let progress = Progress::default();
+    let event = |minute: u64| [work(WorkKind::Events, 1).at(minute).waiting_if(true).idle_for(minutes(minute))];
+    assert_eq!(update(&progress, 0, &event(30)), [(WorkState::Waiting, 0)]);
+    assert_eq!(update(&progress, 5, &event(35)), [(WorkState::Stalled, 5)]);
+}
+
+#[test]
 fn failed_read_keeps_the_item_and_its_timer() {
     let (progress, event) = (Progress::default(), [work(WorkKind::Events, 1).at("first")]);
     let unreadable = [PendingWork::unreadable(WorkId::new(WorkKind::Events, 1))];
