@@ -47,7 +47,7 @@ def handle(event, context):
             "pk": {"S": record["eventID"]}, "name": {"S": event["requestContext"]["condition"]},
             "of": record["dynamodb"]["Keys"]["pk"]})
 """
-# Writes the next number for each number, in three ways, up to 20 in a row.
+# Writes the next number for each number, in three ways, up to 20 in a row. Fails on 120.
 LOOPING = """
 import boto3
 
@@ -59,6 +59,7 @@ def handle(event, context):
         table = record["eventSourceARN"].split("/")[1]
         number = int(record["dynamodb"]["Keys"]["pk"]["S"]) + 1
         item = {"pk": {"S": str(number)}}
+        assert number != 121
         if number % 100 > 20:
             continue
         if number % 3 == 0:
@@ -266,7 +267,7 @@ def test_a_loop_is_stopped_unless_it_is_allowed(client, functions, source, funct
     create_table(client, sink)
     try:
         table = client.describe_table(TableName=sink)["Table"]["TableArn"]
-        mapping(DestinationConfig={"OnFailure": {"Destination": table}})
+        mapping(MaximumRetryAttempts=2, DestinationConfig={"OnFailure": {"Destination": table}})
         client.put_item(TableName=name, Item={"pk": {"S": "0"}})
         wait_until(lambda: client.scan(TableName=sink, ConsistentRead=True)["Count"] == 1, 60)
         [told] = client.scan(TableName=sink)["Items"]
@@ -276,7 +277,10 @@ def test_a_loop_is_stopped_unless_it_is_allowed(client, functions, source, funct
         functions.put_function_recursion_config(FunctionName=function, RecursiveLoop="Allow")
         client.put_item(TableName=name, Item={"pk": {"S": "100"}})
         wait_until(lambda: numbers(client, name)[17:] == list(range(100, 121)), 60)
-        assert client.scan(TableName=sink, ConsistentRead=True)["Count"] == 1
+        # A record that fails deep in an allowed loop reaches the destination, too.
+        wait_until(lambda: client.scan(TableName=sink, ConsistentRead=True)["Count"] == 2, 60)
+        conditions = {item["condition"]["S"] for item in client.scan(TableName=sink, ConsistentRead=True)["Items"]}
+        assert conditions == {"RecursiveInvocation", "RetryAttemptsExhausted"}
     finally:
         drop_table(client, sink)
 

@@ -58,7 +58,7 @@ impl<'a> Telling<'a> {
         match &self.mapping.settings.on_failure {
             None => Ok(()),
             // The destination's own changes may have caused these records: telling it again would make an endless loop.
-            Some(_) if discard.hops() > HOPS_MAX => Err(InvokeError::Looped.into()),
+            Some(_) if discard.hops() > HOPS_MAX && !self.allows_recursion() => Err(InvokeError::Looped.into()),
             Some(Destination::Function(function)) => {
                 match invoke(function, discard.event(telling), discard.hops().saturating_add(1)).await {
                     Ok(Invoked::Answered(_)) => Ok(()),
@@ -79,6 +79,11 @@ impl<'a> Telling<'a> {
                 Ok(())
             }
         }
+    }
+
+    fn allows_recursion(&self) -> bool {
+        let (catalog, name) = (self.triggers.node.catalog(), function_name(&self.mapping.settings.function));
+        catalog.functions().get(name).is_some_and(|function| function.allows_recursion)
     }
 
     fn is_denied(&self, table: &TableDescription) -> bool {
