@@ -18,10 +18,29 @@ const EXPRESSION_BYTES_MAX: usize = 8 << 10;
 pub const COPIES: usize = 6;
 /// Uses of placeholders beyond this number count as repeats, without being compared.
 const COMPARED_USES_MAX: usize = 1024;
+/// The most JSON values in an upload of a function's code. Far more than a valid request has.
+pub const UPLOAD_VALUES_MAX: usize = 1 << 16;
 
 /// The most bytes that a request with this JSON body holds while it is parsed and executed, without the body itself.
 /// Accepts any bytes, and takes time linear in their length.
 pub fn of_json(body: &[u8]) -> usize {
+    let mut scan = scan_json(body);
+    let uses = scan.uses.len();
+    scan.uses.sort_unstable();
+    scan.uses.dedup();
+    let repeats = scan.repeats + uses - scan.uses.len();
+    let repeated_bytes = repeats.saturating_mul(scan.placeholders_bytes).min(REPEATED_BYTES_MAX);
+    total(body.len() + repeated_bytes, scan.values) + scan.expression_bytes * EXPRESSION_FACTOR
+}
+
+/// The same for an upload of a function's code, whose zip may be copied once to remove escapes and is then decoded.
+/// `None` if the body has more than [`UPLOAD_VALUES_MAX`] values, because its tree could take gigabytes.
+pub fn of_upload(body: &[u8]) -> Option<usize> {
+    let values = scan_json(body).values;
+    (values <= UPLOAD_VALUES_MAX).then(|| total(0, values) + 2 * body.len())
+}
+
+fn scan_json(body: &[u8]) -> Scan<'_> {
     let mut scan = Scan::default();
     let mut at = 0;
     while let Some(&byte) = body.get(at) {
@@ -41,15 +60,10 @@ pub fn of_json(body: &[u8]) -> usize {
             _ => {}
         }
     }
-    let uses = scan.uses.len();
-    scan.uses.sort_unstable();
-    scan.uses.dedup();
-    let repeats = scan.repeats + uses - scan.uses.len();
-    let repeated_bytes = repeats.saturating_mul(scan.placeholders_bytes).min(REPEATED_BYTES_MAX);
-    total(body.len() + repeated_bytes, scan.values) + scan.expression_bytes * EXPRESSION_FACTOR
+    scan
 }
 
-/// The same for the arguments of a DAX request, without the names that its attribute lists stand for.
+/// Like [`of_json`], for the arguments of a DAX request, without the names that its attribute lists stand for.
 pub fn of_dax(arguments: &[Bytes]) -> usize {
     let counts = stator_dax::count_values(arguments);
     let bytes: usize = arguments.iter().map(Bytes::len).sum();

@@ -4,6 +4,7 @@ use crate::{
     gateway::Gateway,
     reply::{self, JSON_1_1},
     reply_body::ReplyBody,
+    request_memory::RequestMemory,
     service::{Call, Refusal, Service, is_json, target},
 };
 use http::{Response, request};
@@ -35,6 +36,8 @@ impl Service for Accelerator {
     async fn answer(&mut self, gateway: &Gateway, call: &Call<'_>) -> Result<Response<ReplyBody>, DaxFault> {
         let body = &call.admitted()?.body.bytes;
         let operation = self.0.ok_or(ApiError::UnknownOperation)?;
+        let mut memory = RequestMemory::new(gateway);
+        memory.reserve(stator_api::memory::of_json(body)).await?;
         let deadline = gateway.deadline_in(gateway.settings.request_time_max);
         let (owner, serving) = (gateway.owner()?, gateway.accelerators.told(&gateway.tables.catalog()));
         let (is_secure, now_ms) = (gateway.settings.clients_use_tls, gateway.environment.clock.wall_ms());

@@ -8,10 +8,11 @@ use crate::{
     reply_body::ReplyBody,
     reply_memory::{PendingReply, wait_for_end_of_overdraft},
     request_id::RequestId,
+    request_memory::RequestMemory,
     service::{Call, Refusal, Service},
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, request};
-use stator_api::{ApiError, arn::Owner, sigv4::is_lambda_path};
+use stator_api::{ApiError, arn::Owner, memory, sigv4::is_lambda_path};
 use stator_invocation::{Answer, RequestContext};
 use stator_lambda::{
     CODE_BODY_BYTES_MAX, HttpRequest, LambdaError, Operation, Routed, Wire, lineage::TRACE_HEADER, query,
@@ -74,6 +75,8 @@ impl Service for Lambda {
         if routed.operation == Operation::Invoke && is_synchronous {
             wait_for_end_of_overdraft(gateway, call).await?;
         }
+        let mut request_memory = RequestMemory::new(gateway);
+        request_memory.reserve(parsed_bytes(routed.operation, &admitted.body.bytes)?).await?;
         let parameters = query(head.uri.query().unwrap_or_default());
         let request = HttpRequest::new(routed, &parameters, &headers, &admitted.body.bytes);
         let host = headers.text("host").or(head.uri.authority().map(|authority| authority.as_str()));
@@ -101,6 +104,19 @@ impl Service for Lambda {
             headers.insert(header::RETRY_AFTER, RETRY_AFTER);
         }
         (wire.type_name.into(), response)
+    }
+}
+
+/// The memory to reserve for the parsed form of a body.
+fn parsed_bytes(operation: Operation, body: &[u8]) -> Result<usize, LambdaError> {
+    match operation {
+        // A payload is never parsed into a tree, and a call must not block other requests for as long as it runs.
+        Operation::Invoke | Operation::InvokeAsync => Ok(0),
+        Operation::CreateFunction | Operation::UpdateFunctionCode => memory::of_upload(body).ok_or_else(|| {
+            let text = format!("The request body has more than {} JSON values", memory::UPLOAD_VALUES_MAX);
+            LambdaError::InvalidRequestContent(text)
+        }),
+        _ => Ok(memory::of_json(body)),
     }
 }
 
@@ -139,6 +155,18 @@ impl Gateway {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bodies_are_charged_unless_they_are_payloads_and_uploads_of_many_values_are_refused() {
+        let zip = format!(r#"{{"ZipFile":"{}"}}"#, "A".repeat(1 << 20));
+        let charged = parsed_bytes(Operation::UpdateFunctionCode, zip.as_bytes()).expect("it has one value");
+        assert!((2 << 20..3 << 20).contains(&charged), "{charged}");
+        let list = format!("[{}0]", "0,".repeat(memory::UPLOAD_VALUES_MAX));
+        let of_list = |operation| parsed_bytes(operation, list.as_bytes());
+        assert!(matches!(of_list(Operation::CreateFunction), Err(LambdaError::InvalidRequestContent(_))));
+        assert!(of_list(Operation::TagResource).is_ok_and(|bytes| bytes > 16 * list.len()));
+        assert_eq!(of_list(Operation::Invoke), Ok(0));
+    }
 
     #[test]
     fn refusals_of_authentication_are_told_as_lambda_does() {

@@ -5,6 +5,7 @@ use crate::{
     reply::{self, JSON_1_1},
     reply_body::ReplyBody,
     reply_memory::wait_for_end_of_overdraft,
+    request_memory::RequestMemory,
     service::{Call, Refusal, Service, is_json, target},
 };
 use http::{Response, request};
@@ -33,6 +34,8 @@ impl Service for Logs {
         let admitted = call.admitted()?;
         let operation = self.0.clone()?;
         let logs = gateway.logs.as_ref().ok_or(LogsError::UnknownOperation)?;
+        let mut memory = RequestMemory::new(gateway);
+        memory.reserve(stator_api::memory::of_json(&admitted.body.bytes)).await?;
         Ok(reply::typed(200, logs.answer(operation, &admitted.body.bytes).await?, JSON_1_1))
     }
 

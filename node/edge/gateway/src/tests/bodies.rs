@@ -169,3 +169,18 @@ async fn a_request_that_needs_more_than_the_budget_runs_alone_while_small_ones_a
     }
     assert!(client.get("/metrics").await.text().contains("requests_over_budget_total 2"));
 }
+
+#[tokio::test]
+async fn requests_of_the_logs_and_dax_apis_are_charged_for_their_parsed_form() {
+    let edge = Edge::start(Settings { bodies_bytes_max: 100_000, ..open() }).await;
+    let mut client = Client::connect(&edge).await;
+    let list = vec![0; 1_000];
+    let body = json!({"unknown": list}).to_string();
+    for (target, count) in [("Logs_20140328.DescribeLogGroups", 1), ("AmazonDAXV3.DescribeClusters", 2)] {
+        let mut large = request("", body.clone());
+        set(&mut large, "x-amz-target", target);
+        client.send(large).await;
+        let metrics = client.get("/metrics").await;
+        assert!(metrics.text().contains(&format!("requests_over_budget_total {count}")), "{target}");
+    }
+}
