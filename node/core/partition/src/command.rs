@@ -325,25 +325,28 @@ impl Command {
     pub fn expression_bytes(&self) -> usize {
         let condition = |condition: &Option<Condition>| condition.as_ref().map_or(0, Condition::memory_bytes);
         let projection = |projection: &Option<Projection>| projection.as_ref().map_or(0, Projection::memory_bytes);
-        let update = |item: &UpdateItem| {
-            condition(&item.options.condition) + item.update.as_ref().map_or(0, Update::memory_bytes)
-        };
-        let write = |write: &TransactionWrite| match write {
-            TransactionWrite::Put(put) => condition(&put.options.condition),
-            TransactionWrite::Update(item) => update(item),
-            TransactionWrite::Delete(delete) => condition(&delete.options.condition),
-            TransactionWrite::Check(check) => condition(&check.options.condition),
-        };
+        let of_page = |page: &Page| condition(&page.filter) + projection(&page.projection);
+        let of_gets = |read: &TransactGet| read.gets.iter().map(|get| projection(&get.projection)).sum::<usize>();
         match self {
             Command::Put(put) => condition(&put.options.condition),
-            Command::Update(item) => update(item),
+            Command::Update(item) => {
+                condition(&item.options.condition) + item.update.as_ref().map_or(0, Update::memory_bytes)
+            }
             Command::Delete(delete) => condition(&delete.options.condition),
             Command::Get(get) => projection(&get.projection),
-            Command::Page(page) => condition(&page.filter) + projection(&page.projection),
+            Command::Page(page) => of_page(page),
             Command::Search(search) => projection(&search.projection),
-            Command::TransactGet(read) => read.gets.iter().map(|get| projection(&get.projection)).sum(),
-            Command::TransactOne(one) => one.writes.iter().map(write).sum(),
-            Command::Prepare(prepare) => prepare.writes.iter().map(write).sum(),
+            Command::TransactGet(read) => of_gets(read),
+            Command::TransactOne(one) => one.writes.iter().map(TransactionWrite::expression_bytes).sum(),
+            Command::Prepare(prepare) => prepare.writes.iter().map(TransactionWrite::expression_bytes).sum(),
+            Command::Load(load) => match &**load {
+                Load::Item(get) => projection(&get.projection),
+                Load::Page(page) => of_page(page),
+            },
+            Command::AdmittedRead(read) => match &**read {
+                AdmittedRead::Page { page, .. } => of_page(page),
+                AdmittedRead::TransactGet(read) => of_gets(read),
+            },
             _ => 0,
         }
     }

@@ -7,9 +7,13 @@ use serde::{Deserialize, Serialize};
 use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, Service};
 use stator_format::{FormatError, first_version};
 use stator_item::{NodeId, PartitionId, Timestamp};
-use stator_partition::{Attempt, CommandId, Refusal, Reply, codec};
+use stator_partition::{Attempt, Command, CommandId, Refusal, Reply, codec, transactions::TransactionId};
 use stator_replica::{Consistency, Replica, Request};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Replies up to this size reserve no memory. The limit on the calls of a link bounds them.
@@ -133,38 +137,59 @@ pub(crate) struct ForwardHandler {
     host: Arc<Host>,
     /// A permit for each byte.
     room: Arc<Semaphore>,
+    /// The number of permits.
+    bytes_max: usize,
+    overdraft: Arc<Overdraft>,
     replies: ReplyMemory,
 }
 
 impl ForwardHandler {
     pub fn new(host: Arc<Host>) -> ForwardHandler {
         let bytes_max = host.settings.forwarded_bytes_max;
-        ForwardHandler { host, room: Arc::new(Semaphore::new(bytes_max)), replies: ReplyMemory::new(bytes_max) }
+        let room = Arc::new(Semaphore::new(bytes_max));
+        ForwardHandler { host, room, bytes_max, overdraft: Arc::default(), replies: ReplyMemory::new(bytes_max) }
     }
 }
 
 impl Handler for ForwardHandler {
     fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let (host, replies) = (self.host.clone(), self.replies.clone());
-        let free = self.room.clone();
+        let (free, bytes_max, overdraft) = (self.room.clone(), self.bytes_max, self.overdraft.clone());
         let reserve = move |bytes: usize| free.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
-        let room = reserve(body.len());
+        // Both charges are capped, so that every valid command fits and does not need an idle node.
+        let room = reserve(body.len().min(bytes_max - bytes_max / 4));
         Box::pin(async move {
             let forwarded = decode(&body, &host.parts.environment).map_err(|error| error.to_string())?;
             let request = forwarded.request;
-            // Capped, so that a valid command does not need an idle node.
-            let plan_bytes_max = (host.settings.forwarded_bytes_max / 2).saturating_sub(body.len());
+            let plan_bytes_max = (bytes_max / 2).saturating_sub(body.len());
             let plan_room = reserve(request.command.expression_bytes().min(plan_bytes_max));
+            let lacks_room = (room.is_err() || plan_room.is_err()) && !request.command.ends_transaction();
+            let turn = if lacks_room { overdraft.admit(&request.command) } else { None };
             let outcome = match host.replica(forwarded.partition) {
-                Some(_) if (room.is_err() || plan_room.is_err()) && !request.command.ends_transaction() => {
-                    Err(Refusal::Overloaded)
-                }
+                Some(_) if lacks_room && turn.is_none() => Err(Refusal::Overloaded),
                 Some(replica) if request.command.is_write() => host.submit(&replica, request).await,
                 Some(replica) => return Ok(replies.read(&host, &replica, request).await),
                 None => Err(Refusal::NotLeader { leader: None }),
             };
             Ok(codec::encode_outcome(&outcome).into())
         })
+    }
+}
+
+/// Lets one transaction at a time prepare beyond the limit. Its `Prepare` commands arrive together, so a transaction
+/// that is larger than the limit would otherwise be refused on every retry.
+#[derive(Default)]
+struct Overdraft(Mutex<Weak<TransactionId>>);
+
+impl Overdraft {
+    /// `None` if the command is no `Prepare`, or another transaction has the turn. The turn ends when all values that
+    /// were returned for the transaction are dropped.
+    fn admit(&self, command: &Command) -> Option<Arc<TransactionId>> {
+        let Command::Prepare(prepare) = command else { return None };
+        let mut current = self.0.lock();
+        let turn = current.upgrade().unwrap_or_else(|| Arc::new(prepare.transaction));
+        *current = Arc::downgrade(&turn);
+        (*turn == prepare.transaction).then_some(turn)
     }
 }
 

@@ -139,3 +139,15 @@ fn the_reply_to_another_question_is_no_answer() {
     assert!(matches!(Close::answered(Ok(Reply::Undecided)), Err(Refusal::Unavailable(_))));
     assert!(matches!(Get::answered(Ok(Reply::Done)), Err(Refusal::Unavailable(_))));
 }
+
+#[test]
+fn the_expressions_of_a_page_count_also_if_it_is_admitted_or_loaded() {
+    let (names, values) = (std::collections::BTreeMap::new(), stator_item::Item::new());
+    let placeholders = stator_expression::Placeholders::new(&names, &values);
+    let projection = Some(Projection::parse("a, b", &placeholders).expect("a projection"));
+    let scan = Command::from(Page { projection, ..page(0, PageRange::Tokens(TokenRange::ALL)) });
+    let bytes = scan.expression_bytes();
+    assert!(bytes > 0);
+    assert_eq!(scan.clone().into_admitted_page(0).expression_bytes(), bytes);
+    assert_eq!(Command::from(scan.load().expect("pages are cached")).expression_bytes(), bytes);
+}

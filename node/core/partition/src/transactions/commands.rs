@@ -10,6 +10,7 @@ use crate::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_changelog::ChangedBy;
+use stator_expression::{Condition, Update};
 use stator_item::size::{ITEM_BYTES_MAX, item_size_encoded, key_size};
 use stator_item::{Key, Timestamp};
 
@@ -59,6 +60,17 @@ impl TransactionWrite {
                 false => self.request_bytes(),
             },
         }
+    }
+
+    /// The approximate bytes of memory that its expressions hold, which is more than their encoding.
+    pub fn expression_bytes(&self) -> usize {
+        let (options, update) = match self {
+            TransactionWrite::Update(item) => (&item.options, item.update.as_ref()),
+            TransactionWrite::Put(Put { options, .. })
+            | TransactionWrite::Delete(Delete { options, .. })
+            | TransactionWrite::Check(Check { options, .. }) => (options, None),
+        };
+        options.condition.as_ref().map_or(0, Condition::memory_bytes) + update.map_or(0, Update::memory_bytes)
     }
 
     /// Says who writes.

@@ -1,6 +1,10 @@
 use super::*;
 use crate::testing::*;
-use stator_partition::{Command, items::Put, transactions::Finish};
+use stator_partition::{
+    Command,
+    items::{Delete, Put},
+    transactions::{Finish, Place, Prepare, TransactionWrite},
+};
 
 #[test]
 fn a_node_without_room_takes_only_the_ends_of_transactions_and_has_room_again_afterwards() {
@@ -52,5 +56,37 @@ fn a_large_forwarded_read_waits_until_earlier_replies_are_sent() {
         outcome(read("missing").await).unwrap();
         let (waited, first) = futures::future::join(read("a"), async move { outcome(unsent) }).await;
         assert_eq!(outcome(waited), first);
+    });
+}
+
+#[test]
+fn a_command_above_the_limit_is_served_and_one_transaction_at_a_time_prepares_beyond_it() {
+    play(async |bench| {
+        bench.add(&[1]).await;
+        let (table, node) = (bench.table(spec("t"), 1).await, bench.node(1));
+        let (partition, birth) = (bench.partitions(table)[0], node.door().birth());
+        let message = |id, command: Command| {
+            let (id, command) = (CommandId(id), Arc::new(command));
+            let (attempt, consistency) = (Attempt::First, Consistency::Strong);
+            let request = Request { id, birth, attempt, epoch: 1, deadline: Duration::ZERO, consistency, command };
+            encode(&Forwarded { partition, request }, SECOND)
+        };
+        let prepare = |number, pk: &str| {
+            let home = Place { table, token: key(pk).token() };
+            let writes = vec![TransactionWrite::Delete(Delete { key: key(pk), options: Default::default() })];
+            Command::from(Prepare { transaction: TransactionId { birth, number }, home, writes, request: None })
+        };
+        let room = Arc::new(Semaphore::new(8));
+        let handler = ForwardHandler { room, bytes_max: 8, ..ForwardHandler::new(node.host.clone()) };
+        let ask = async |body| codec::decode_outcome(&handler.handle(NodeId(2), body).await.unwrap()).unwrap();
+        ask(message(1, get("a"))).await.unwrap();
+
+        let _holds_the_room = handler.handle(NodeId(2), message(2, get("a")));
+        let turn = handler.overdraft.admit(&prepare(1, "a"));
+        assert_eq!(ask(message(3, get("a"))).await, Err(Refusal::Overloaded));
+        assert_ne!(ask(message(4, prepare(1, "b"))).await, Err(Refusal::Overloaded));
+        assert_eq!(ask(message(5, prepare(2, "c"))).await, Err(Refusal::Overloaded));
+        drop(turn);
+        assert_ne!(ask(message(6, prepare(2, "c"))).await, Err(Refusal::Overloaded));
     });
 }
