@@ -102,7 +102,9 @@ impl Coordinator {
         let home = writes.first().ok_or_else(|| Refusal::Invalid("a transaction has items".to_owned()))?.place;
         let parts = parts(&*self.door, writes.into_iter().map(|write| (write.place, write.write)))?;
         let (mut is_claimed, mut is_retry) = (request.is_none(), false);
-        if let [part] = &parts[..] {
+        if let [part] = &parts[..]
+            && part.fits_one_message()
+        {
             // The one command also decides, so the token has to be claimed before.
             is_retry = self.claim(request.as_ref(), None, deadline).await?;
             is_claimed = true;

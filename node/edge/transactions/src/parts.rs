@@ -9,6 +9,10 @@ use stator_partition::{
 };
 use std::collections::BTreeMap;
 
+/// The most bytes of expressions in a command with several writes. With its items, which take about 16 MiB at worst,
+/// the command fits a message between nodes (24 MiB). So does any single write.
+const EXPRESSION_BYTES_MAX: usize = 4 << 20;
+
 /// The items of a transaction that belong to one partition.
 #[derive(Clone, Debug)]
 pub(crate) struct Part<T> {
@@ -38,15 +42,26 @@ pub(crate) fn parts<T>(door: &dyn Door, items: impl IntoIterator<Item = (Place, 
 }
 
 impl Part<TransactionWrite> {
-    /// Splits the part so that each piece can be prepared in one entry and answered in one message. The size of a request does not bound
-    /// that, as the stored items that it updates or returns may be large.
+    /// Whether all writes can be sent to another node in one command.
+    pub fn fits_one_message(&self) -> bool {
+        let bytes: usize = self.items.iter().map(TransactionWrite::expression_bytes).sum();
+        self.items.len() == 1 || bytes <= EXPRESSION_BYTES_MAX
+    }
+
+    /// Splits the part so that each piece can be sent in one message, prepared in one entry and answered in one
+    /// message. The size of a request does not bound that: it leaves out expressions, and the stored items that the
+    /// request updates or returns may be large.
     pub fn pieces(self) -> Vec<Part<TransactionWrite>> {
         let mut pieces: Vec<Part<TransactionWrite>> = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut expression_bytes) = (0, 0);
         for (at, write) in self.at.into_iter().zip(self.items) {
-            let of_write = write.outcome_bytes_max() as u64;
+            let (of_write, of_expressions) = (write.outcome_bytes_max() as u64, write.expression_bytes());
             bytes += of_write;
-            match pieces.last_mut().filter(|_| bytes <= TRANSACTION_BYTES_MAX) {
+            expression_bytes += of_expressions;
+            match pieces
+                .last_mut()
+                .filter(|_| bytes <= TRANSACTION_BYTES_MAX && expression_bytes <= EXPRESSION_BYTES_MAX)
+            {
                 Some(piece) => {
                     piece.at.push(at);
                     piece.items.push(write);
@@ -54,7 +69,7 @@ impl Part<TransactionWrite> {
                 None => {
                     let place = Place { table: self.place.table, token: write.key().token() };
                     pieces.push(Part { place, at: vec![at], items: vec![write] });
-                    bytes = of_write;
+                    (bytes, expression_bytes) = (of_write, of_expressions);
                 }
             }
         }

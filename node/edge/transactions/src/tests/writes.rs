@@ -7,7 +7,8 @@ use super::{
 };
 use stator_catalog::SystemTable;
 use stator_cluster::known_system_table;
-use stator_item::{Key, KeyPart};
+use stator_expression::{Condition, Kind, Placeholders};
+use stator_item::{Item, Key, KeyPart, Value};
 use stator_partition::{
     Command, Refusal, Reply,
     transactions::{
@@ -102,6 +103,24 @@ async fn what_is_too_large_for_one_command_takes_the_long_way_in_pieces() {
         }
         let story = format!("claim > write a > {way} > finish a > reply > forget a");
         assert_eq!(partitions.write(&writes, request()).await, (written(&writes), story));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_whose_expressions_do_not_fit_one_message_are_sent_in_pieces() {
+    let names = std::collections::BTreeMap::new();
+    let values = Item::from([(":v".to_owned(), Value::String("x".repeat(3 << 19)))]);
+    let condition = Condition::parse("a <> :v", Kind::Condition, &Placeholders::new(&names, &values));
+    let condition = condition.expect("a condition");
+    for (count, story) in
+        [(2, "claim > write a > reply"), (5, "claim, prepare a, prepare a > decide a > finish a > reply > forget a")]
+    {
+        let mut writes = deletes(&"a".repeat(count));
+        for placed in &mut writes {
+            let TransactionWrite::Delete(delete) = &mut placed.write else { continue };
+            delete.options.condition = Some(condition.clone());
+        }
+        assert_eq!(Partitions::new().write(&writes, request()).await, (written(&writes), story.to_owned()));
     }
 }
 
