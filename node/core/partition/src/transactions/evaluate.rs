@@ -169,6 +169,9 @@ fn intend(turn: &Turn<'_>, reading: &mut Reading<'_>, prepare: &Prepare) -> Resu
         let intend = TransactionChange::Intend { row_key, intent: Box::new(intent), replaced };
         effects.parts.push(PartChange::Transactions(intend));
     }
+    if !reading.state().parts.transactions.has_room_in_journal(effects.bytes()) {
+        return Err(Refusal::Overloaded.into());
+    }
     let prepared = Prepared { timestamp, written };
     Ok((Some(effects), timestamp, Ok(Reply::Prepared(prepared))))
 }

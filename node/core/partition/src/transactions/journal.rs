@@ -4,11 +4,16 @@
 //! for a transaction.
 //!
 //! Guarantees: a row goes only after all rows before it, so that what it ended cannot come back; at most [`ROWS_MAX`] stand, however
-//! long a transaction lasts: what is still open in the oldest is written once more. That is put off while the row
-//! would be too large for a snapshot's message.
+//! long a transaction lasts: what is still open in the oldest is written once more. The leader refuses a prepare
+//! that could make this row too large for a snapshot's message ([`Journal::has_room`]).
 
 use super::{Committed, Intent, TransactionId};
-use crate::{effects::EntryNumber, keys::tag, pack::ENTRY_BYTES_MAX, parts::Applying};
+use crate::{
+    effects::EntryNumber,
+    keys::tag,
+    pack::{ENTRY_BYTES_FULL, ENTRY_BYTES_MAX},
+    parts::Applying,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_format::{Record, first_version};
@@ -20,6 +25,8 @@ use std::{
 
 /// Above this number of rows the oldest is written anew.
 pub(crate) const ROWS_MAX: usize = 1024;
+/// More entries than a leader has in flight. Each may add a row before the command that is evaluated now is applied.
+const ENTRIES_AHEAD_MAX: usize = 16;
 
 /// What has begun and not ended.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -66,9 +73,8 @@ impl Open {
         }
     }
 
-    /// Whether the open intents of an old row may join those of a new entry. A snapshot sends each row in one message,
-    /// so a row must not be much larger than an entry.
-    fn fit_one_row(&self, old: &[Name], new: &[Name]) -> bool {
+    /// The encoded size of those of the intents that are still open.
+    fn bytes_of(&self, names: &[Name]) -> usize {
         let bytes_of = |name: &Name| match name {
             // The key is stored twice: as the row key and in the intent.
             Name::Intent(_, row_key) if self.holds(name) => {
@@ -76,8 +82,7 @@ impl Open {
             }
             Name::Intent(..) | Name::Commit(_) => 0,
         };
-        let [old_bytes, new_bytes] = [old, new].map(|names| names.iter().map(bytes_of).sum::<usize>());
-        new_bytes == 0 || old_bytes + new_bytes <= ENTRY_BYTES_MAX
+        names.iter().map(bytes_of).sum()
     }
 }
 
@@ -90,6 +95,17 @@ impl Journal {
         self.ended.push(name);
     }
 
+    /// Whether new intents of `bytes` fit one row with each old row that may be merged into their entry. A snapshot
+    /// sends each row in one message, so a row must not be larger than an entry.
+    ///
+    /// The leader checks this, not `close_row`, because replicas of all releases must merge the same rows.
+    pub fn has_room(&self, open: &Open, bytes: usize) -> bool {
+        let mergeable = (self.rows.len() + ENTRIES_AHEAD_MAX).saturating_sub(ROWS_MAX);
+        // Earlier commands of the same entry take less than `ENTRY_BYTES_FULL`.
+        let fits = |names: &[Name]| open.bytes_of(names) + ENTRY_BYTES_FULL + bytes <= ENTRY_BYTES_MAX;
+        self.rows.iter().take(mergeable).all(|(_, names)| fits(names))
+    }
+
     /// Writes the row of an entry that is applied, and deletes those that are needed no more.
     pub fn close_row(&mut self, entry: EntryNumber, open: &Open, at: &mut Applying<'_>) {
         let (mut begun, ended) = (mem::take(&mut self.begun), mem::take(&mut self.ended));
@@ -99,7 +115,6 @@ impl Journal {
         let mut delete = |gone: EntryNumber| at.delete(tag::JOURNAL, &gone.0.to_be_bytes());
         self.trim(open, &mut delete);
         if self.rows.len() >= ROWS_MAX
-            && self.rows.front().is_some_and(|(_, of_oldest)| open.fit_one_row(of_oldest, &begun))
             && let Some((oldest, of_oldest)) = self.rows.pop_front()
         {
             begun.extend(of_oldest);
@@ -175,23 +190,45 @@ mod tests {
     };
     use stator_changelog::ChangedBy;
 
+    const LARGE: usize = ENTRY_BYTES_MAX * 2 / 3;
+
+    /// Applies an entry with one intent of `bytes`, which stays open.
+    fn add_row(journal: &mut Journal, open: &mut Open, at: &mut Applying<'_>, bytes: usize) {
+        let number = open.intents.len() as u64;
+        let (change, key) = (IntendedChange::Put(vec![0; bytes].into()), key_of("a=1"));
+        let intent = Intent { transaction: id(1), home: HOME, key, change, request: None, by: ChangedBy::Client };
+        let row_key = Bytes::copy_from_slice(&number.to_be_bytes());
+        open.intents.insert(row_key.clone(), Arc::new(intent));
+        journal.begin(Name::Intent(id(1), row_key));
+        journal.close_row(EntryNumber(number), open, at);
+    }
+
     #[test]
-    fn oldest_row_is_not_merged_into_an_entry_if_both_are_large() {
+    fn large_prepare_has_no_room_only_while_a_large_row_is_about_to_be_merged() {
         let progress = Leader::of(table(false, false)).replica.state.progress;
         let mut writes = RowWrites::default();
         let mut at = Applying { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };
         let (mut journal, mut open) = (Journal::default(), Open::default());
-        let (last, large) = (ROWS_MAX as u64, ENTRY_BYTES_MAX * 2 / 3);
-        for number in 0..=last + 1 {
-            let bytes = if number == 0 || number == last { large } else { 1 };
-            let (change, key) = (IntendedChange::Put(vec![0; bytes].into()), key_of("a=1"));
-            let intent = Intent { transaction: id(1), home: HOME, key, change, request: None, by: ChangedBy::Client };
-            let row_key = Bytes::copy_from_slice(&number.to_be_bytes());
-            open.intents.insert(row_key.clone(), Arc::new(intent));
-            journal.begin(Name::Intent(id(1), row_key));
-            journal.close_row(EntryNumber(number), &open, &mut at);
-            // The oldest row moves with the small entry after the large one.
-            assert_eq!(journal.rows[0].0, EntryNumber(u64::from(number > last)));
+        add_row(&mut journal, &mut open, &mut at, LARGE);
+        for entries in 1..ROWS_MAX + 2 {
+            let is_near = (ROWS_MAX - ENTRIES_AHEAD_MAX + 1..=ROWS_MAX).contains(&entries);
+            assert_eq!(journal.has_room(&open, LARGE), !is_near, "after {entries} entries");
+            assert!(journal.has_room(&open, 1));
+            add_row(&mut journal, &mut open, &mut at, 1);
         }
+    }
+
+    /// As in cluster format 5. Otherwise replicas would differ during an upgrade.
+    #[test]
+    fn oldest_row_is_merged_whatever_its_size() {
+        let progress = Leader::of(table(false, false)).replica.state.progress;
+        let mut writes = RowWrites::default();
+        let mut at = Applying { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };
+        let (mut journal, mut open) = (Journal::default(), Open::default());
+        for number in 0..=ROWS_MAX {
+            let bytes = if number == 0 || number == ROWS_MAX { LARGE } else { 1 };
+            add_row(&mut journal, &mut open, &mut at, bytes);
+        }
+        assert_eq!((journal.rows.len(), journal.rows[0].0), (ROWS_MAX, EntryNumber(1)));
     }
 }

@@ -104,6 +104,11 @@ impl Transactions {
         self.intents_bytes >= INTENTS_BYTES_MAX
     }
 
+    /// Whether intents of `bytes` can be added without making a journal row too large for a snapshot.
+    pub(crate) fn has_room_in_journal(&self, bytes: usize) -> bool {
+        self.journal.has_room(&self.open, bytes)
+    }
+
     pub fn has_room_for_requests(&self) -> bool {
         self.requests.len() < REQUESTS_MAX
     }
