@@ -203,6 +203,7 @@ impl OpenedParts {
         let metrics = LogMetrics::new(&mut registry);
         let memory_bytes = node_settings.memory_budget().storage;
         let storage = stator_storage::Settings { memory_bytes, ..node_settings.storage.clone() };
+        let storage = storage.for_disk(directory.path());
         let log = FileLog::open(&directory.log_path(), &storage, metrics)?;
         let told = failure.clone();
         log.on_failure(Box::new(move |error| {

@@ -59,7 +59,7 @@ impl RocksRows {
     /// Opens the rows in `directory`, or begins new ones there. Dropping the last handle or view flushes them.
     pub fn open(directory: &Path, settings: &Settings) -> Result<RocksRows, DiskError> {
         let budget = Budget::new(settings);
-        let families = FAMILIES.map(|family| (name(family), options::family(&budget, family)));
+        let families = FAMILIES.map(|family| (name(family), options::family(&budget, settings, family)));
         let db = DB::open_cf_with_opts(&options::database(&budget, settings), directory, families);
         let db = db.map_err(|error| rocksdb_error("open the rows", &error))?;
         let mut durable = ReadOptions::default();

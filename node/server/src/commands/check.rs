@@ -77,7 +77,7 @@ fn look(data: &Path, report: &mut Report) -> Result<Result<(), DiskError>, Serve
         )),
         error => error.into(),
     })?;
-    let settings = Settings::default();
+    let settings = Settings::default().for_disk(directory.path());
     let log = match FileLog::open(&directory.log_path(), &settings, LogMetrics::new(&mut Registry::default())) {
         Ok(log) => log,
         Err(error) => return Ok(Err(error)),

@@ -95,7 +95,7 @@ fn open(
     member: &Membership,
     registry: &mut Registry,
 ) -> Result<NodeParts, ServerError> {
-    let (environment, storage) = (Environment::system(), stator_storage::Settings::default());
+    let (environment, storage) = (Environment::system(), stator_storage::Settings::default().for_disk(target.path()));
     let log = FileLog::open(&target.log_path(), &storage, LogMetrics::new(registry))?;
     let rows = RocksRows::open(&target.rows_path(), &storage)?;
     let transport_identity = stator_transport::Identity {

@@ -49,7 +49,7 @@ pub(crate) fn database(budget: &Budget, settings: &Settings) -> Options {
     options
 }
 
-pub(crate) fn family(budget: &Budget, family: Family) -> Options {
+pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(&budget.cache);
     blocks.set_block_size(16 << 10);
@@ -67,5 +67,13 @@ pub(crate) fn family(budget: &Budget, family: Family) -> Options {
     options.set_write_buffer_size(budget.write_buffer_bytes / 2);
     options.set_max_write_buffer_number(4);
     options.add_compact_on_deletion_collector_factory(2 * DELETIONS_KEPT_MAX, DELETIONS_KEPT_MAX, 0.0);
+    if let Some(file_bytes) = settings.small_file_bytes {
+        let buffer_bytes = usize::try_from(file_bytes).unwrap_or(usize::MAX);
+        options.set_write_buffer_size(buffer_bytes.min(budget.write_buffer_bytes / 2));
+        options.set_target_file_size_base(file_bytes);
+        // Also the size from which a deleted range starts a compaction by itself.
+        options.set_max_bytes_for_level_base(4 * file_bytes);
+        options.set_max_compaction_bytes(8 * file_bytes);
+    }
     options
 }

@@ -135,6 +135,28 @@ fn deletions_that_a_scan_passes_are_compacted_away() {
     }
 }
 
+#[test]
+fn a_deleted_range_frees_its_space_on_a_small_disk_without_further_writes() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let settings = Settings::default().for_disk_bytes(150 << 20);
+    let rows = RocksRows::open(directory.path(), &settings).expect("the rows open");
+    // 12 MiB: far less than starts a compaction on a large disk.
+    (0..12 << 10).for_each(|index| apply(&rows, index));
+    rows.flush().expect("flushed");
+    let all = KeyRange { start: Bytes::new(), end: None };
+    assert!(rows.size(Family::Items, &all) > 10 << 20);
+    let mut batch = WriteBatch::default();
+    batch.delete_range(Family::Items, all.clone());
+    rows.write(batch).expect("written");
+    rows.flush().expect("flushed");
+    let deadline = Instant::now() + Duration::from_secs(60);
+    // Less than the base level may stay.
+    while rows.size(Family::Items, &all) > 5 << 20 {
+        assert!(Instant::now() < deadline, "the space is not freed");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
 fn largest_table(directory: &Path) -> PathBuf {
     let files = fs::read_dir(directory).expect("listed").map(|entry| entry.expect("an entry").path());
     let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
