@@ -209,7 +209,11 @@ fn impaired(node: u64, impairment: &str) -> String {
 fn failing(failing: &FailingFunction, command: Command<'_>) -> String {
     let FailingFunction { function, table, mapping, .. } = failing;
     let advice = match failing.reason() {
-        Reason::CallFailed => format!("{} shows why", command(&format!("logs {function}"))),
+        Reason::CallFailed => format!(
+            "{} shows why. If it shows no new calls, they are throttled or cannot start: check the function's reserved \
+             concurrency, `--functions-memory` and the nodes' logs",
+            command(&format!("logs {function}"))
+        ),
         Reason::Denied => "the stream's policy denies its role to read. Change the policy, or the role".to_owned(),
         Reason::Deleted => {
             format!("it was deleted. Create it again, or `aws lambda delete-event-source-mapping --uuid {mapping}`")
@@ -320,6 +324,7 @@ mod tests {
         let function = FailingFunction { function: "bad".into(), table: "orders".into(), ..FailingFunction::default() };
         let failing = verdict(|status| status.failing_functions.push(function));
         says(&failing, "DEGRADED: function bad fails on table orders\n", "`stator logs bad`");
+        says(&failing, "DEGRADED: function bad fails on table orders\n", "reserved concurrency");
         let behind = |lag_ms| verdict(|status| status.tables[0].lags_ms.extend([("indexes".to_owned(), lag_ms)]));
         says(&behind(CONSUMER_LAG_MS_MAX), "WELL", "");
         says(&behind(CONSUMER_LAG_MS_MAX + 1), "DEGRADED: changes of table orders wait for indexes", "");
