@@ -130,18 +130,17 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
 /// The mixed seed that showed a mistake of regions, backups or the cache when this was written.
 fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
     Some(match mutant {
-        Mutant::ActivateByOnePartition | Mutant::SealByOnePartition | Mutant::DropBusyItems => 5,
-        Mutant::ResumeAtNextFile
-        | Mutant::ResumeCopyAtNextToken
-        | Mutant::DropRefusedFill
-        | Mutant::KeepAcrossLevels => 15,
-        Mutant::LeaveByOnePartition | Mutant::ResumeImportLate => 18,
-        Mutant::ExpireWithoutLease => 25,
-        Mutant::RestoreByOnePartition | Mutant::ResumeExportAtPartition => 32,
+        Mutant::ActivateByOnePartition | Mutant::DropBusyItems => 5,
+        Mutant::ResumeCopyAtNextToken | Mutant::KeepAcrossLevels => 15,
+        Mutant::ResumeAtNextFile => 25,
+        Mutant::ExpireWithoutLease | Mutant::RestoreByOnePartition => 32,
+        Mutant::DropRefusedFill | Mutant::ResumeImportLate | Mutant::ResumeExportAtPartition => 43,
+        Mutant::SealByOnePartition => 50,
         Mutant::IgnoreClockSkew => 64,
         Mutant::InvalidateDuringLoad => 77,
         Mutant::MisnumberBusyItems => 92,
-        Mutant::ShareOutdatedLoad => 95,
+        Mutant::LeaveByOnePartition => 320,
+        Mutant::ShareOutdatedLoad => 677,
         _ => return None,
     })
 }
