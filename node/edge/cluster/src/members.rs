@@ -38,7 +38,15 @@ pub(crate) async fn change_members(host: &Host, group: &Group, members: &[Member
             return Answer::Failed("the catalog does not confirm these members".to_owned());
         }
         let (voters, learners): (Vec<_>, Vec<_>) = (voters(members).collect(), learners(members).collect());
-        answer(group.change_members(begun.term, &voters, &learners, within).await)
+        // Stop when the plan is reversed. A change that waits for a dead new member would otherwise block the change
+        // back until its timeout, and by then the plan may point forward again.
+        tokio::select! {
+            biased;
+            changed = group.change_members(begun.term, &voters, &learners, within) => answer(changed),
+            () = target_changes(host, group, members), if !stator_mutants::is(Mutant::FollowOldPlan) => {
+                Answer::Failed("the plan was reversed".to_owned())
+            }
+        }
     };
     tokio::select! {
         biased;
@@ -49,8 +57,18 @@ pub(crate) async fn change_members(host: &Host, group: &Group, members: &[Member
 
 async fn is_target(host: &Host, group: &Group, members: &[Member]) -> bool {
     let is_newest = host.client.refresh(Deadline(host.parts.environment.clock.elapsed() + CONFIRM_MAX)).await.is_ok();
+    is_newest && is_target_in_copy(host, group, members)
+}
+
+/// Returns when this node's copy of the catalog no longer has `members` as the group's target.
+async fn target_changes(host: &Host, group: &Group, members: &[Member]) {
+    let mut revisions = host.client.copy.subscribe();
+    while is_target_in_copy(host, group, members) && revisions.changed().await.is_ok() {}
+}
+
+fn is_target_in_copy(host: &Host, group: &Group, members: &[Member]) -> bool {
     let catalog = host.client.copy.catalog();
-    is_newest && catalog.partition(group.partition()).is_some_and(|partition| target(&catalog, partition) == members)
+    catalog.partition(group.partition()).is_some_and(|partition| target(&catalog, partition) == members)
 }
 
 /// Transfers leadership to the member on that node, to spread leaders.

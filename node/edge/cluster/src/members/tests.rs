@@ -26,6 +26,24 @@ fn a_group_changes_only_to_what_the_leader_of_the_catalog_confirms() {
 }
 
 #[test]
+fn change_that_waits_for_a_dead_member_ends_when_its_plan_is_reversed() {
+    play(async |bench| {
+        bench.add(&[1, 2, 3]).await;
+        let (node, before) = (bench.node(1), bench.catalog().partition(CATALOG).unwrap().members.clone());
+        let plan = bench.plan(CATALOG, &[1, 2, 3]).await;
+        bench.kill(3);
+        let reverse = async {
+            sleep(2 * SECOND).await;
+            bench.change(Change::ReversePlan { partition: CATALOG, epoch: plan.epoch }).await;
+            sleep(SECOND).await;
+            node.change_members(CATALOG, &before).await
+        };
+        let (forward, back) = tokio::join!(biased; node.change_members(CATALOG, &plan.members), reverse);
+        assert_eq!((forward, back), (Err("the plan was reversed".to_owned()), Ok(())));
+    });
+}
+
+#[test]
 fn a_plan_finds_a_leader_that_is_only_planned_behind_a_node_that_is_cut_off() {
     play(async |bench| {
         bench.add(&[1, 2]).await;
