@@ -102,7 +102,8 @@ impl DeletedTables {
     }
 }
 
-/// The deleted tables without event source mappings, in the order of their deletion. They cannot get a mapping any more.
+/// The deleted tables without event source mappings, in the order of their deletion. They cannot get a mapping any
+/// more.
 fn removable(catalog: &Catalog) -> Vec<Arc<TableDescription>> {
     let mapped: BTreeSet<TableId> = catalog.mappings().iter().map(|mapping| mapping.table).collect();
     let mut tables: Vec<&DeletedTable> =

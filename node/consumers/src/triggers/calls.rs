@@ -104,7 +104,8 @@ impl Caller {
             Ok(Invoked::Failed { .. }) => Answer::Failed,
             Err(InvokeError::Throttled) => Answer::NotCalled,
             Err(InvokeError::Looped) => Answer::Looped,
-            // Neither the log nor the mapping's result shall blame the function: the session ends meanwhile, and the next leader calls.
+            // Neither the log nor the mapping's result shall blame the function: the session ends meanwhile, and the
+            // next leader calls.
             Err(InvokeError::Stopping) => {
                 self.triggers.node.environment().sleep(CALL_MAX).await;
                 Answer::NotCalled

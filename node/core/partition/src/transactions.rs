@@ -36,7 +36,8 @@ use stator_format::first_version;
 use stator_item::{Key, TableId, Timestamp, Token};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// How long a request token is remembered at least, in milliseconds (AWS: ten minutes after the request that it came with).
+/// How long a request token is remembered at least, in milliseconds (AWS: ten minutes after the request that it came
+/// with).
 pub const REQUEST_AGE_MS_MAX: u64 = 600_000;
 /// Size of all items that a transaction's request holds, or its reply (AWS: 4 MB), as DynamoDB counts it. Also of those that one of its
 /// commands may leave in intents or show in reasons.

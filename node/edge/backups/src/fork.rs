@@ -149,7 +149,8 @@ impl Archive {
         if chain.failure.is_none() {
             return Ok(false);
         }
-        // A chain that broke for another reason may never have been compared. Unknown backups then show the other history.
+        // A chain that broke for another reason may never have been compared. Unknown backups then show the other
+        // history.
         let folder = Folder::from(chain);
         // The other history may have completed a backup that has failed here.
         let own = catalog.archive.backups_of(chain.id).filter(|backup| !matches!(backup.state, BackupState::Failed(_)));

@@ -203,7 +203,8 @@ impl EventQueue {
         deadline: Deadline,
     ) -> Result<(Vec<Queued>, Option<Position>), Refusal> {
         let Some(table) = self.items.known(SystemTable::FunctionEvents) else { return Ok((Vec::new(), None)) };
-        // An eventual read on the leader itself has everything that is acknowledged, and does not wake a quiescent group.
+        // An eventual read on the leader itself has everything that is acknowledged, and does not wake a quiescent
+        // group.
         let eventual = Consistency::Eventual;
         let page = self.items.query(table, &queue_name(queue), range, events_max, eventual, deadline).await?;
         let events: Vec<Queued> = page.items.iter().filter_map(|item| read(item, queue)).collect();

@@ -43,7 +43,8 @@ impl HandoverGate {
         HandoverGuard { _guards: self.guards.clone() }
     }
 
-    /// Requests a transfer of this term's leadership, and returns whether it may proceed now. If not, the caller retries.
+    /// Requests a transfer of this term's leadership, and returns whether it may proceed now. If not, the caller
+    /// retries.
     pub fn request(&self, term: u64, now: Duration) -> bool {
         let mut slot = self.pending.lock();
         let earlier = slot.take().filter(|pending| pending.term == term && now < pending.last_request + PAUSE_EVERY);

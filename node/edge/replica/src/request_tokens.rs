@@ -1,8 +1,8 @@
-//! Counts the request tokens that the replicas of a node hold in memory, and says when they may expire. Each is kept for
-//! ten minutes, and SDKs send one with every transaction.
+//! Counts the request tokens that the replicas of a node hold in memory, and says when they may expire. Each is kept
+//! for ten minutes, and SDKs send one with every transaction.
 //!
-//! A token that expires early lets a retry be applied twice. So it expires only when ten minutes have passed on the wall
-//! clock, and this replica has held it for ten minutes on the monotonic clock.
+//! A token that expires early lets a retry be applied twice. So it expires only when ten minutes have passed on the
+//! wall clock, and this replica has held it for ten minutes on the monotonic clock.
 
 use parking_lot::Mutex;
 use stator_partition::{

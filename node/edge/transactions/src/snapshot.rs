@@ -67,8 +67,8 @@ impl Coordinator {
         Err(conflicts(&changed))
     }
 
-    /// Where capacity is enforced, checks it in all partitions before any of them is charged, and returns the round that
-    /// reads the items. Fails only if a partition throttles the check; the reads report other errors.
+    /// Where capacity is enforced, checks it in all partitions before any of them is charged, and returns the round
+    /// that reads the items. Fails only if a partition throttles the check; the reads report other errors.
     async fn admit_reads(&self, parts: &[Part<Get>], deadline: Deadline) -> Result<Round, Refusal> {
         let [first, _, ..] = parts else { return Ok(Round::Items) };
         if self.door.admitting_node(first.place.table, first.place.token).is_none() {

@@ -11,8 +11,8 @@ use std::{collections::BTreeMap, sync::Arc};
 /// Most backups of a cluster: each has a table's description in the catalog, which nodes send each other whole.
 /// The last backups of deleted tables do not count, because clients cannot delete them.
 pub const BACKUPS_MAX: usize = 5_000;
-/// Most failed copies of a deleted table in the archive, so that a store that damages all files is not filled with them.
-/// The next attempt waits until one is deleted. Before cluster format 6 the backup failed instead.
+/// Most failed copies of a deleted table in the archive, so that a store that damages all files is not filled with
+/// them. The next attempt waits until one is deleted. Before cluster format 6 the backup failed instead.
 pub const LAST_BACKUP_ATTEMPTS_MAX: usize = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use stator_item::TableId;
 use std::{fmt, sync::Arc};
 
-/// The [`Chain::failure`] of every chain that was open during `stator recover`. Catalogs store this text, and it decides
-/// whether the chain's files may be deleted: never edit it.
+/// The [`Chain::failure`] of every chain that was open during `stator recover`. Catalogs store this text, and it
+/// decides whether the chain's files may be deleted: never edit it.
 pub const RECOVERED: &str = "the cluster was recovered from a lost majority";
 
 /// About when the chain was asked for, in milliseconds since 1970. So ids are not used again even after `stator recover`.

@@ -1,9 +1,9 @@
 //! The source's end: how far each index has the table's changes, and the next ones to bring to it.
 //!
-//! During a backfill every batch also has a page of items, however many records wait. The page shows the items as they are
-//! now, so it may be newer than the batch's records. Later batches replay the records in between, and the last record that
-//! touches an index row leaves it as the page did. Until then the index may hold outdated rows, so the backfill is done only
-//! when the records have caught up with its last page.
+//! During a backfill every batch also has a page of items, however many records wait. The page shows the items as they
+//! are now, so it may be newer than the batch's records. Later batches replay the records in between, and the last
+//! record that touches an index row leaves it as the page did. Until then the index may hold outdated rows, so the
+//! backfill is done only when the records have caught up with its last page.
 
 use super::entry::{self, BackfillEntry, IndexRow};
 use crate::{

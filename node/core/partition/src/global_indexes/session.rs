@@ -3,8 +3,8 @@
 //!
 //! Guarantees: a delivery to a receiver joins on to the one before; the cursor moves only to where every receiver has
 //! everything, those too to which nothing of late was for; a page of a backfill counts only if every receiver of a row of it
-//! took it; the backfill is done only when the records have caught up with its last page. One batch is on its way at a time.
-//! A session is worth nothing once its leader is deposed: the next one begins at the cursor.
+//! took it; the backfill is done only when the records have caught up with its last page. One batch is on its way at a
+//! time. A session is worth nothing once its leader is deposed: the next one begins at the cursor.
 
 use super::{
     delivery::Delivery,
