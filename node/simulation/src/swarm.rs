@@ -122,6 +122,11 @@ impl Mix {
             // That workload accepts no failed restore, so its chains must not reach their quota.
             if self.has(cross_feature::NAME) {
                 setup.settings.unstored_bytes_max = u64::MAX;
+                // Each pass of a fold reads all segments. With that workload's hundreds of keys, the smallest folds
+                // and files together need tens of thousands of reads, which take longer than a client waits.
+                if setup.settings.fold_bytes_max as u64 * setup.settings.file_bytes < 100_000 {
+                    setup.settings.fold_bytes_max *= 8;
+                }
             }
             self.archive = Some(setup);
             self.cluster.cluster.partitions_of_new_table = Some(2 + dice.below(2));

@@ -4,6 +4,7 @@
 use stator_simulation::{
     run::{RunSettings, run},
     shrink::shrink,
+    swarm::mix,
 };
 use std::time::Duration;
 
@@ -25,6 +26,16 @@ fn the_same_seed_gives_the_same_run() {
 #[test]
 fn different_seeds_give_different_runs() {
     assert_ne!(run(3, &settings()).lines, run(4, &settings()).lines);
+}
+
+/// These seeds draw files of 64 bytes and folds of under 1,000 bytes, with which a restore takes minutes.
+#[test]
+fn cross_feature_with_the_smallest_files_gets_a_larger_fold() {
+    for seed in [508, 1883] {
+        let archive = mix(seed, &settings()).archive.expect("cross-feature uses the archive").settings;
+        assert_eq!(archive.file_bytes, 64, "seed {seed}");
+        assert!((4_000..8_000).contains(&archive.fold_bytes_max), "seed {seed}: {archive:?}");
+    }
 }
 
 /// With a lease far beyond the no-vote time a deposed leader answers from the past; and the faults that show it are found.
