@@ -107,9 +107,10 @@ def measure(client, table, case, asked):
 def main():
     asked = read_arguments(__doc__, units=(200, "read and write units a second"), seconds=(5, "of each round"))
     is_met = True
-    for label, make in (("one node", clusters.one_node), ("three nodes", clusters.three_nodes)):
+    for label, count in (("one node", 1), ("three nodes", 3)):
         with tempfile.TemporaryDirectory() as folder:
-            cluster = clusters.start(make(Path(folder), "--throttling", "enforce", "--partitions", "12"))
+            options = ("--throttling", "enforce", "--partitions", "12")
+            cluster = clusters.start(clusters.started_nodes(Path(folder), count, *options))
             try:
                 for number, case in enumerate(requests("")):
                     median = statistics.median(measure(cluster.client(attempts_max=1), f"case-{number}", case, asked))
