@@ -217,6 +217,7 @@ impl OpenedParts {
 
 /// Runs a node until it is told to stop, which it may be while it still starts. `greet` is called once it serves.
 pub async fn run(node_settings: NodeSettings, greet: impl FnOnce(&Running)) -> Result<(), ServerError> {
+    crate::allocator::configure(node_settings.memory.0);
     let mut signals = Signals::listen()?;
     let tls = node_settings.tls.as_ref().map(Tls::load).transpose()?;
     // `stator dev` is a foreground tool, and ends with its terminal.

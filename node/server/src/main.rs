@@ -3,6 +3,7 @@
 mod access_key;
 mod admin;
 mod admission;
+mod allocator;
 mod assembly;
 mod audit;
 mod commands;
@@ -33,9 +34,6 @@ use std::{
     io::{self, Write},
     process::ExitCode,
 };
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // Called by a server for one of its functions, this program is the sandbox's helper. First of all, while there is one thread.

@@ -1,0 +1,43 @@
+//! The memory allocator, and how long it keeps freed pages.
+
+use std::ffi::{c_int, c_long};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// `mi_option_purge_delay` of `mimalloc.h`, for which the Rust bindings have no constant.
+const PURGE_DELAY: c_int = 15;
+/// mimalloc keeps freed pages for a second. Large requests free over 100 MiB in that time.
+const SHORT_PURGE_DELAY_MS: c_long = 10;
+/// From this `--memory` on, the headroom covers the pages of one second, and reusing them saves page faults.
+const AMPLE_MEMORY_BYTES: u64 = 4 << 30;
+
+// SAFETY: these are the signatures in `mimalloc.h`. Both functions check the option and access one word of a static
+// table. Other threads read that word without a lock, and either value is valid.
+#[allow(unsafe_code)]
+unsafe extern "C" {
+    safe fn mi_option_set_default(option: c_int, value: c_long);
+    #[cfg(test)]
+    safe fn mi_option_get(option: c_int) -> c_long;
+}
+
+/// With a small `--memory`, returns freed pages to the system sooner. `MIMALLOC_PURGE_DELAY` overrides this.
+pub fn configure(memory_bytes: u64) {
+    if memory_bytes < AMPLE_MEMORY_BYTES {
+        mi_option_set_default(PURGE_DELAY, SHORT_PURGE_DELAY_MS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The default of one second also shows that a new release of mimalloc has not renumbered the option.
+    #[test]
+    fn configure_shortens_the_purge_delay_only_for_a_small_memory_limit() {
+        configure(AMPLE_MEMORY_BYTES);
+        assert_eq!(mi_option_get(PURGE_DELAY), 1_000);
+        configure(512 << 20);
+        assert_eq!(mi_option_get(PURGE_DELAY), SHORT_PURGE_DELAY_MS);
+    }
+}
