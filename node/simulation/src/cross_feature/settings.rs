@@ -34,6 +34,8 @@ pub struct Settings {
     pending_policies: BTreeSet<String>,
     /// The table's current stream has all writes that were sent after this time.
     stream_since: Duration,
+    /// The labels of the streams that were disabled.
+    disabled_streams: BTreeSet<String>,
 }
 
 impl CrossFeature {
@@ -165,13 +167,21 @@ impl CrossFeature {
             // The request may still arrive and end any later stream.
             return Ok(());
         }
+        let label = disabled.as_ref().and_then(|(_, said)| said["TableDescription"]["LatestStreamLabel"].as_str());
+        self.settings.lock().disabled_streams.extend(label.map(str::to_owned));
         let enable = update(json!({"StreamEnabled": true, "StreamViewType": "NEW_IMAGE"}));
         let has_stream =
             |status, said: &Json| (status == 200 || said.to_string().contains("already has")).then_some(());
         until(self.home(), (Operation::UpdateTable, enable), has_stream).await?;
         let is_active = |_, said: &Json| {
             let table = &said["Table"];
-            (table["TableStatus"] == "ACTIVE" && table["StreamSpecification"]["StreamEnabled"] == true).then_some(())
+            let is_enabled = table["TableStatus"] == "ACTIVE" && table["StreamSpecification"]["StreamEnabled"] == true;
+            // DescribeTable is eventually consistent: a node that is cut off still shows a former stream as enabled.
+            let is_former = self.settings.lock().disabled_streams.contains(table["LatestStreamLabel"].as_str()?);
+            if is_enabled && is_former {
+                self.home().world.note(|| "DescribeTable shows a former stream".to_owned());
+            }
+            (is_enabled && !is_former).then_some(())
         };
         until(self.home(), (Operation::DescribeTable, json!({"TableName": TABLE})), is_active).await?;
         self.settings.lock().stream_since = self.now();
