@@ -74,10 +74,25 @@ pub(crate) async fn import(cluster: &Cluster, data: Json, table: &str) -> Result
         "S3BucketSource": data, "InputFormat": "DYNAMODB_JSON", "InputCompressionType": "GZIP", "ClientToken": table,
         "TableCreationParameters": create_table(table, Shape::GloballyIndexed),
     });
-    let begun = done(cluster, Operation::ImportTable, import).await?;
-    let job = json!({"ImportArn": begun["ImportTableDescription"]["ImportArn"]});
+    let begun = until(cluster, (Operation::ImportTable, import), |status, said| {
+        (status == 200 || said.to_string().contains("#ResourceInUseException")).then(|| said.clone())
+    });
+    let arn = match begun.await?["ImportTableDescription"].get("ImportArn") {
+        Some(arn) => arn.clone(),
+        // An attempt whose response was lost has ended, and as in DynamoDB its token has ended with it.
+        None => find_import(cluster, table).await?,
+    };
+    let job = json!({"ImportArn": arn});
     let import = ended(cluster, Operation::DescribeImport, job).await?;
     if import["ImportStatus"] == "COMPLETED" { Ok(()) } else { Err(format!("an import has failed: {import}")) }
+}
+
+/// The ARN of the latest import into a table.
+async fn find_import(cluster: &Cluster, table: &str) -> Result<Json, String> {
+    let described = done(cluster, Operation::DescribeTable, json!({"TableName": table})).await?;
+    let list = json!({"TableArn": described["Table"]["TableArn"]});
+    until(cluster, (Operation::ListImports, list), |_, said| said["ImportSummaryList"][0].get("ImportArn").cloned())
+        .await
 }
 
 async fn put_in_bulk(cluster: &Cluster, mut data: Json) -> Result<(), String> {
