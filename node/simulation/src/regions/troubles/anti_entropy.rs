@@ -84,11 +84,21 @@ async fn lose_writes(regions: &Regions) -> Result<(), String> {
         }
         sleep(A_WHILE).await;
     }
-    let stalled = passes(&regions.clusters[0], "table").unwrap_or_default();
-    if stalled.running.as_ref().is_none_or(|pass| pass.problem.is_none()) {
-        return Err(format!("a pass does not report that two regions cannot reach each other: {stalled:?}"));
-    }
+    await_problem(regions).await?;
     regions.have([1], "before-1", number(0)).await
+}
+
+/// Waits until the first region's pass reports a problem. A pass retries its calls for half a minute, and then waits a
+/// minute for deliveries.
+async fn await_problem(regions: &Regions) -> Result<(), String> {
+    let running = || passes(&regions.clusters[0], "table").and_then(|passes| passes.running.clone());
+    for _ in 0..100 {
+        if running().is_some_and(|pass| pass.problem.is_some()) {
+            return Ok(());
+        }
+        sleep(SECOND).await;
+    }
+    Err(format!("a pass does not report that two regions cannot reach each other: {:?}", running()))
 }
 
 /// Kills the catalog's leader of the first region whenever it has saved a checkpoint, a few times.
