@@ -52,6 +52,8 @@ pub struct Base<'a> {
     /// Writes are refused once the partition keeps this many bytes for streams. Above zero. Only the leader checks it,
     /// so nodes may differ.
     pub stream_quota_bytes: u64,
+    /// Evaluation ends with [`ReadError::AboveLimit`] before it decodes a larger row.
+    pub row_bytes_max: usize,
 }
 
 /// This node's wall clock and its id in timestamps.

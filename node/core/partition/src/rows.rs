@@ -24,7 +24,7 @@ pub enum Direction {
     Backward,
 }
 
-/// Why a command could not be evaluated. Nothing was decided; the replica cannot go on with such rows.
+/// Why a command could not be evaluated. Nothing was decided. After an unreadable row the replica cannot go on.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// Whoever stores the rows could not read them.
@@ -33,6 +33,10 @@ pub enum ReadError {
     /// Stored bytes are not what this release, or any, writes.
     #[error("a stored {what} is unreadable: {reason}")]
     Damaged { what: &'static str, reason: String },
+    /// A row is larger than [`Base::row_bytes_max`](crate::evaluate::Base::row_bytes_max). The caller may evaluate the
+    /// command again with a higher limit.
+    #[error("a row is above the size limit of this evaluation")]
+    AboveLimit,
 }
 
 impl ReadError {

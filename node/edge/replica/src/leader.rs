@@ -4,6 +4,9 @@
 //! and up to `entries_in_flight_max` entries are in flight at once. A reply goes out when everything it was evaluated on is applied.
 //! A lost proposal is not repaired: the evaluation ends, its replies become "try again", and a new one begins on applied state.
 //!
+//! Each batch has a time slice. When it is over, writes to large items move to the next batch, so that small writes do
+//! not wait for all of them.
+//!
 //! Guarantees: nothing is evaluated before an entry of the own term is applied. The reply to a command without effects is a strong read:
 //! it goes out only if the lease, or a quorum asked after the command arrived, says that this replica still led.
 
@@ -257,21 +260,31 @@ impl Leader {
     fn on_commands(&mut self, commands: Vec<Waiting>) {
         self.plan_mark();
         let leader = self.leadership.borrow().leader.map(|(_, node)| node);
-        for waiting in commands {
+        let slice_end = self.shared.environment.clock.elapsed() + self.shared.settings.batch_time_slice;
+        for (index, waiting) in commands.into_iter().enumerate() {
             let Some(evaluation) = &mut self.evaluation else {
                 waiting.answer(Err(Refusal::NotLeader { leader }));
                 continue;
             };
-            match evaluation.evaluate(&self.shared, waiting) {
+            // Never defer the first command, so that every batch makes progress.
+            match evaluation.evaluate(&self.shared, waiting, if index == 0 { Duration::MAX } else { slice_end }) {
                 Turn::Taken => {}
                 Turn::NeedsLease(answer) => self.confirm(answer),
                 Turn::NeedsRows(waiting) => self.read_ahead(*waiting),
+                Turn::Deferred(waiting) => {
+                    self.shared.metrics.commands_deferred.inc();
+                    self.batch.commands().push(*waiting);
+                }
             }
             if self.evaluation.as_ref().is_some_and(Evaluation::is_entry_full) {
                 self.propose();
             }
         }
         self.propose();
+        // Without an entry in flight, only a timer can start the batch of the deferred commands.
+        if !self.batch.is_empty() && self.evaluation.as_ref().is_some_and(Evaluation::is_idle) {
+            self.batch.set_deadline(self.shared.environment.clock.elapsed());
+        }
     }
 
     /// Reads a command's rows into the cache, and then evaluates it again. Evaluation itself reads the rows anew, so it never sees a

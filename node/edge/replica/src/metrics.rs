@@ -31,6 +31,7 @@ pub struct Metrics {
     pub(crate) reads_under_lease: Counter,
     pub(crate) reads_by_quorum: Counter,
     pub(crate) commands_read_ahead: Counter,
+    pub(crate) commands_deferred: Counter,
     pub(crate) reads_from_disk: Counter,
     pub(crate) leaders: Gauge,
     throttled: Family<ThrottledLabels, Counter>,
@@ -61,6 +62,8 @@ impl Metrics {
             reads_by_quorum: registry.metric("reads_by_quorum", "Strong reads that had to ask a quorum"),
             commands_read_ahead: registry
                 .metric("commands_read_ahead", "Commands whose turn waited until their rows were read from disk"),
+            commands_deferred: registry
+                .metric("commands_deferred", "Times that a write to a large item was moved to the next batch"),
             reads_from_disk: registry.metric("reads_from_disk", "Reads that found not all of their rows in memory"),
             leaders: registry.metric("leaders", "Partitions that this node leads and serves"),
             throttled: registry.metric(

@@ -15,6 +15,8 @@ pub struct Settings {
     pub commands_ahead_min: usize,
     /// An entry is closed when its effects reach this size. The last effect may exceed it.
     pub entry_bytes_target: usize,
+    /// When a batch has been evaluated for this long, its remaining writes to large items move to the next batch.
+    pub batch_time_slice: Duration,
     /// How long a lost proposal's companions may stay unresolved before evaluation begins anew.
     pub settle_max: Duration,
     /// How often a leader looks whether remembered ids can be forgotten.
@@ -38,6 +40,7 @@ impl Default for Settings {
             entries_in_flight_max: 4,
             commands_ahead_min: 64,
             entry_bytes_target: 512 << 10,
+            batch_time_slice: Duration::from_millis(50),
             settle_max: Duration::from_secs(2),
             mark_every: Duration::from_secs(5),
             request_tokens_bytes_max: 256 << 20,

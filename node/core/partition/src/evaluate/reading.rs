@@ -43,13 +43,17 @@ impl<'a> Reading<'a> {
         if let Some(written) = self.written.get(key) {
             return Ok(written.clone());
         }
-        match self.base.overlay.row(key) {
+        let row = match self.base.overlay.row(key) {
             Some((value, entry)) => {
                 self.saw(entry);
-                Ok(value)
+                value
             }
-            None => self.base.rows.get(key),
+            None => self.base.rows.get(key)?,
+        };
+        if row.as_ref().is_some_and(|row| row.len() > self.base.row_bytes_max) {
+            return Err(ReadError::AboveLimit);
         }
+        Ok(row)
     }
 
     /// The command goes on with another item, on top of these rows.

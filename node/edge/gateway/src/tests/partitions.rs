@@ -96,6 +96,7 @@ impl Partition {
             overlay: &overlay,
             rows: &self.rows,
             stream_quota_bytes: stator_partition::streams::STREAM_BYTES_MAX,
+            row_bytes_max: usize::MAX,
         };
         let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 }).expect("maps can be read");
         if let Some(effects) = evaluated.effects {

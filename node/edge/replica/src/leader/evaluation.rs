@@ -22,8 +22,11 @@ use stator_partition::{
     pack::Pack,
     rows::ReadError,
 };
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 use tokio::sync::oneshot;
+
+/// A write to a larger row can take milliseconds, because the row may have thousands of values to decode and measure.
+const SMALL_ROW_BYTES_MAX: usize = 16 << 10;
 
 /// A reply that is not sent yet.
 pub(super) struct Answer {
@@ -52,6 +55,8 @@ pub(super) enum Turn {
     NeedsLease(Box<Answer>),
     /// The command was not evaluated, as a row that it needs is not in memory.
     NeedsRows(Box<Waiting>),
+    /// The command was not evaluated, because it needs a large row and the batch's time slice is over.
+    Deferred(Box<Waiting>),
 }
 
 /// An entry that is packed or proposed, and not yet applied.
@@ -108,8 +113,9 @@ impl Evaluation {
         self.pack.is_full()
     }
 
-    /// Evaluates a command on top of all earlier ones, and packs its effects.
-    pub fn evaluate(&mut self, shared: &Shared, waiting: Waiting) -> Turn {
+    /// Evaluates a command on top of all earlier ones, and packs its effects. From `slice_end` on, by the elapsed clock,
+    /// a command that needs a large row is deferred.
+    pub fn evaluate(&mut self, shared: &Shared, waiting: Waiting, slice_end: Duration) -> Turn {
         let Waiting { request, reply_to, reach } = waiting;
         let now = shared.environment.clock.elapsed();
         if request.deadline <= now {
@@ -127,8 +133,10 @@ impl Evaluation {
             return Turn::Taken;
         }
         let call = Call { id: request.id, birth: request.birth, attempt: request.attempt, command: &request.command };
-        let mut evaluated = match self.call(shared, &call, request.epoch, reach) {
+        let row_bytes_max = if now < slice_end { usize::MAX } else { SMALL_ROW_BYTES_MAX };
+        let mut evaluated = match self.call(shared, &call, request.epoch, reach, row_bytes_max) {
             Ok(evaluated) => evaluated,
+            Err(ReadError::AboveLimit) => return Turn::Deferred(Box::new(Waiting { request, reply_to, reach })),
             Err(error) if is_beyond_reach(&error) => {
                 return Turn::NeedsRows(Box::new(Waiting { request, reply_to, reach }));
             }
@@ -181,7 +189,7 @@ impl Evaluation {
     pub fn evaluate_own(&mut self, shared: &Shared, id: CommandId, birth: Timestamp, command: &Command) {
         let epoch = shared.state.read().epoch();
         let call = Call { id, birth, attempt: Attempt::First, command };
-        match self.call(shared, &call, epoch, Reach::Disk) {
+        match self.call(shared, &call, epoch, Reach::Disk, usize::MAX) {
             Ok(Evaluated { effects: Some(effects), timestamp, .. }) => {
                 self.pack.add(effects, timestamp, &mut self.overlay);
                 self.in_flight_entry(self.overlay.last_entry());
@@ -191,7 +199,14 @@ impl Evaluation {
         }
     }
 
-    fn call(&self, shared: &Shared, call: &Call<'_>, epoch: u64, reach: Reach) -> Result<Evaluated, ReadError> {
+    fn call(
+        &self,
+        shared: &Shared,
+        call: &Call<'_>,
+        epoch: u64,
+        reach: Reach,
+        row_bytes_max: usize,
+    ) -> Result<Evaluated, ReadError> {
         shared.metrics.evaluated();
         let state = shared.state.read();
         if epoch < state.epoch() {
@@ -208,6 +223,7 @@ impl Evaluation {
             overlay: &self.overlay,
             rows: &LiveRows { rows: &*shared.rows, reach },
             stream_quota_bytes: shared.settings.stream_quota_bytes,
+            row_bytes_max,
         };
         let clock = &*shared.environment.clock;
         let regions_ms = state.regions().next().and_then(|_| shared.region_clocks.agreed_ms(clock));

@@ -58,7 +58,7 @@ async fn a_reply_goes_out_with_the_entry_that_it_was_evaluated_on() {
     // Entries 5, 6 and 7, and three refusals that rest on the first two of them.
     for put in [put("a", 1), put("b", 1), put("c", 1), insert("b", 2), insert("a", 2), insert("a", 3)] {
         let (command, reply) = waiting(&node, put);
-        if let Turn::NeedsLease(answer) = evaluation.evaluate(&shared, command) {
+        if let Turn::NeedsLease(answer) = evaluation.evaluate(&shared, command, Duration::MAX) {
             unconfirmed.push(*answer);
         }
         evaluation.close_entry();
@@ -93,7 +93,7 @@ const LARGE: usize = 100_000;
 /// Evaluates a command into an entry of its own. Returns `false` if it is refused as overload.
 fn is_admitted(node: &Node, shared: &Shared, evaluation: &mut Evaluation, command: impl Into<Command>) -> bool {
     let (command, mut reply) = waiting(node, command);
-    evaluation.evaluate(shared, command);
+    evaluation.evaluate(shared, command, Duration::MAX);
     let has_entry = evaluation.close_entry().is_some();
     assert_eq!(reply.try_recv().ok(), (!has_entry).then_some(Err(Refusal::Overloaded)));
     has_entry

@@ -30,6 +30,7 @@ pub(crate) fn next_entry(machine: &Machine, term: u64, command: impl Into<Comman
         overlay: &overlay,
         rows: &LiveRows { rows: &*shared.rows, reach: Reach::Disk },
         stream_quota_bytes: shared.settings.stream_quota_bytes,
+        row_bytes_max: usize::MAX,
     };
     let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 }).unwrap();
     evaluated.reply.unwrap();

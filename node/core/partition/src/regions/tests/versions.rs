@@ -43,6 +43,7 @@ fn the_floor_rises_to_the_earlier_of_both_clocks_and_never_falls() {
         overlay: &leader.overlay,
         rows: &leader.replica.store,
         stream_quota_bytes: crate::streams::STREAM_BYTES_MAX,
+        row_bytes_max: usize::MAX,
     };
     let behind = evaluate(&call, &base, Now { wall_ms: 9_000, regions_ms: Some(50_000), node: 1 }).unwrap();
     assert!(behind.effects.unwrap().parts.contains(&PartChange::Regions(RegionsChange::RaiseFloor(9_000))));

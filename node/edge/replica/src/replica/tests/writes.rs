@@ -28,6 +28,31 @@ async fn large_commands_are_spread_over_entries() {
     assert!(join_all(sent).await.iter().all(Result::is_ok));
 }
 
+/// A group whose batches use up their time slice with the first command, and which has the large item "a".
+async fn without_time_slice() -> Host {
+    let [leader, ..] =
+        Setup::with(Settings { batch_time_slice: Duration::ZERO, ..Settings::default() }).voters::<3>().await;
+    leader.send(large("a", 0, 100_000)).await.unwrap();
+    leader
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_write_overtakes_writes_to_a_large_item_after_the_time_slice() {
+    let leader = without_time_slice().await;
+    let large_writes: Vec<_> = (1..=5).map(|number| leader.send(large("a", number, 100_000))).collect();
+    leader.send(put("b", 1)).await.unwrap();
+    assert!(leader.number("a").await < Some(5));
+    assert!(join_all(large_writes).await.iter().all(Result::is_ok));
+    assert_eq!(leader.number("a").await, Some(5), "deferred writes keep their order");
+}
+
+#[tokio::test(start_paused = true)]
+async fn deferred_writes_are_answered_if_their_batch_proposed_nothing() {
+    let leader = without_time_slice().await;
+    let refused: Vec<_> = (1..=5).map(|number| leader.send(insert("a", number))).collect();
+    assert_eq!(join_all(refused).await, [EXISTS; 5]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn no_reply_tells_of_what_is_not_committed() {
     let [leader, ..] = Setup::default().voters::<3>().await;
