@@ -143,3 +143,46 @@ def test_too_many_deleted_tables_lose_their_streams_empty_ones_first(tmp_path):
         assert "dropping the stream records of a deleted table" in cluster.nodes[0].log.read_text()
     finally:
         cluster.kill()
+
+
+def test_a_transaction_on_an_item_with_the_largest_encoding_finishes_and_releases_its_locks(tmp_path):
+    cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
+    try:
+        client, names = cluster.client(), [f"local{number}" for number in range(5)]
+
+        def schema(sort_key):
+            return [{"AttributeName": "pk", "KeyType": "HASH"}, {"AttributeName": sort_key, "KeyType": "RANGE"}]
+
+        def increment(table, key):
+            change = {"UpdateExpression": "ADD n :one", "ExpressionAttributeValues": {":one": {"N": "1"}}}
+            return {"TableName": table, "Key": key, **change}
+
+        def increment_if_unlocked(key):
+            try:
+                return client.update_item(**increment("indexed", key), ReturnValues="UPDATED_NEW")["Attributes"]
+            except client.exceptions.TransactionConflictException:
+                return None
+
+        client.create_table(
+            TableName="indexed",
+            BillingMode="PAY_PER_REQUEST",
+            KeySchema=schema("sk"),
+            AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in ["pk", "sk", *names]],
+            LocalSecondaryIndexes=[
+                {"IndexName": name, "KeySchema": schema(name), "Projection": {"ProjectionType": "ALL"}}
+                for name in names
+            ],
+            StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"},
+        )
+        client.get_waiter("table_exists").wait(TableName="indexed", WaiterConfig={"Delay": 1, "MaxAttempts": 20})
+        create_table(client, "first")
+        keys = [KEYS[0] | {"sk": {"S": name}} for name in "ab"]
+        # Each element of the list counts as one byte, and is stored in four.
+        for key, body in zip(keys, [{"S": "x" * 350_000}, {"L": [{"SS": [""]}] * 400_000}]):
+            client.put_item(TableName="indexed", Item=key | dict.fromkeys(names, {"S": "x"}) | {"body": body})
+        # The first table decides the transaction, so the large items are written after the commit.
+        updates = [increment("first", KEYS[0]), *(increment("indexed", key) for key in keys)]
+        client.transact_write_items(TransactItems=[{"Update": update} for update in updates])
+        assert wait_until(lambda: increment_if_unlocked(keys[0]), what="the release of the locks") == {"n": {"N": "2"}}
+    finally:
+        cluster.kill()
