@@ -113,6 +113,13 @@ impl Inventory {
         Some(self.window(table).first()?.from_ms.max(self.period_from_ms(table, now_ms)?))
     }
 
+    /// Whether times before [`earliest_ms`](Inventory::earliest_ms) were once restorable. The start of the window moves
+    /// when a chain breaks, and with the clock once the recovery period is full.
+    pub fn has_window_start_moved(&self, table: TableId, now_ms: u64) -> bool {
+        let has_broken_chain = self.chains_of(table).any(|chain| chain.is_continuous && chain.failure.is_some());
+        has_broken_chain || self.earliest_ms(table, 0) != self.earliest_ms(table, now_ms)
+    }
+
     /// Whether point-in-time recovery is on, but has no time to restore until its next chain has begun.
     pub fn is_recovery_starting(&self, table: TableId) -> bool {
         self.recovery_days.contains_key(&table) && self.window(table).is_empty()

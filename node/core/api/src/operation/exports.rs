@@ -115,11 +115,11 @@ impl ExportTable {
 
     /// Lets the export begin at `EarliestRestorableDateTime`, which is told as a little before `earliest_ms`.
     ///
-    /// `follows_gap`: the table had an earlier window. An incremental export may then continue one of that window, so
-    /// its start is not moved: it would miss the changes in between.
-    pub fn fit_into_window(&mut self, earliest_ms: u64, follows_gap: bool) {
+    /// `has_window_moved`: earlier times were once restorable. An incremental export may then continue one that ended
+    /// at such a time, so its start is not moved: it would miss the changes in between.
+    pub fn fit_into_window(&mut self, earliest_ms: u64, has_window_moved: bool) {
         let begin_ms = match &mut self.request.incremental {
-            Some(_) if follows_gap => None,
+            Some(_) if has_window_moved => None,
             Some(incremental) => Some(&mut incremental.from_ms),
             None => self.request.time_ms.as_mut(),
         };

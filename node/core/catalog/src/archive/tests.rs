@@ -136,6 +136,21 @@ fn a_broken_chain_fails_its_backups_and_the_window_begins_anew() {
 }
 
 #[test]
+fn the_window_start_moves_once_the_recovery_period_is_full_or_a_chain_breaks() {
+    let mut world = World::new();
+    let has_moved = |world: &World, now_ms: u64| world.catalog.archive.has_window_start_moved(world.table, now_ms);
+    world.recover(Some(2));
+    let (chain, full_ms) = (world.copy(), world.now_ms + 2 * DAY_MS);
+    assert!(!has_moved(&world, full_ms));
+    assert!(has_moved(&world, full_ms + 1), "an incremental export from the old start would miss changes");
+
+    assert!(world.chain(chain, ChainChange::Break { reason: "away".into() }));
+    world.now_ms += 1_000;
+    world.copy();
+    assert!(has_moved(&world, world.now_ms));
+}
+
+#[test]
 fn recovery_is_starting_until_its_first_chain_or_the_successor_of_a_broken_one_has_begun() {
     let mut world = World::new();
     let is_starting = |world: &World| world.catalog.archive.is_recovery_starting(world.table);

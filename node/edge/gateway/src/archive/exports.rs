@@ -18,10 +18,7 @@ pub(super) async fn start(handler: &mut OperationHandler<'_>) -> Result<(), ApiE
         know_recovery(handler, &table).await?;
         let inventory = handler.gateway.tables.catalog().archive.clone();
         if let Some(earliest_ms) = inventory.earliest_ms(table.id, cut_ms) {
-            let had_window = inventory.chains_of(table.id).any(|chain| chain.is_continuous && chain.failure.is_some());
-            // Once the recovery period is full, the start of the window moves with the clock.
-            let has_moved = inventory.earliest_ms(table.id, 0) != Some(earliest_ms);
-            input.fit_into_window(earliest_ms, had_window || has_moved);
+            input.fit_into_window(earliest_ms, inventory.has_window_start_moved(table.id, cut_ms));
             handler.archive()?.check_not_leased().map_err(|error| refusal(handler, error, ""))?;
             let detected = ClockSkews(handler.archive()?).detect(table.id).await;
             detected.map_err(|error| refusal(handler, error, ""))?;
