@@ -13,7 +13,7 @@ use crate::{
     world::World,
 };
 use parking_lot::Mutex;
-use prometheus_client::registry::Registry;
+use prometheus_client::{encoding::text, registry::Registry};
 use stator_accelerator::{Accelerator, Audience};
 use stator_backups::Archive;
 use stator_catalog::{Catalog, Change, ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, Outcome, Secret};
@@ -28,7 +28,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
@@ -56,6 +56,7 @@ struct Process {
 struct Started {
     node: Arc<Node>,
     gateway: Arc<Gateway>,
+    job_metrics: Arc<Registry>,
 }
 
 /// Which region a cluster is, and its lines to others.
@@ -78,6 +79,8 @@ pub struct Cluster {
     pub place: Place,
     pub stores: Arc<Stores>,
     settings: AllSettings,
+    /// The newest cluster format that nodes announce when they start.
+    format: AtomicU32,
     /// How long rows stay unflushed at most.
     flush_most: Duration,
     /// Whether any node may have been taken out.
@@ -121,7 +124,13 @@ impl Cluster {
         let (removes, is_admitting, machines) = Default::default();
         let stores = Stores::new(world.clone());
         let settings = crate::regions::anti_entropy::with_frequent_passes(settings);
-        Arc::new(Cluster { world, wires, place, stores, settings, flush_most, removes, is_admitting, machines })
+        let format = AtomicU32::new(CLUSTER_FORMAT);
+        Arc::new(Cluster { world, wires, place, stores, settings, format, flush_most, removes, is_admitting, machines })
+    }
+
+    /// Nodes that start from now on announce this cluster format, as the nodes of an older release do.
+    pub fn set_format(&self, format: u32) {
+        self.format.store(format, Ordering::Relaxed);
     }
 
     /// Adds a machine and starts a node on it: the first makes the cluster, the others join through it. `rate` is its clock's speed.
@@ -150,7 +159,7 @@ impl Cluster {
         if self.is_admitting.swap(true, Ordering::Relaxed) {
             return Err("the joining of another node was broken off".to_owned());
         }
-        let start = node_start(directory, 0);
+        let start = node_start(directory, 0, self.format.load(Ordering::Relaxed));
         let change = Change::AddNode { node: start, token: None };
         match node.change(change, node.deadline(Duration::from_secs(30))).await.map_err(|error| error.to_string())? {
             Outcome::Node(id) => {
@@ -173,6 +182,13 @@ impl Cluster {
     /// Where the node takes requests, if its process runs and has started.
     pub fn gateway(&self, id: NodeId) -> Option<Arc<Gateway>> {
         self.started(id).map(|started| started.gateway)
+    }
+
+    /// A metric of the node's background jobs, such as `name{label="value"}`. `None`: it is missing.
+    pub fn metric(&self, id: NodeId, series: &str) -> Option<f64> {
+        let mut page = String::new();
+        text::encode(&mut page, &self.started(id)?.job_metrics).ok()?;
+        page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
     }
 
     fn started(&self, id: NodeId) -> Option<Started> {
@@ -211,7 +227,7 @@ impl Cluster {
         self.stop_on(id, life.clone(), failure.subscribe());
         let parts = NodeParts {
             node: id,
-            start: node_start(machine.directory, machine.starts),
+            start: node_start(machine.directory, machine.starts, self.format.load(Ordering::Relaxed)),
             founder: founder.filter(|_| machine.starts == 1),
             contacts: others,
             environment: environment.clone(),
@@ -419,12 +435,13 @@ async fn start(
     let node = Node::start(parts, &mut Registry::default(), |_| ()).await.map_err(|error| error.to_string())?;
     Links::start(&node, network.clone(), &mut Registry::default());
     let archive = stores.open(id, &node);
-    stator_jobs::start(&node, settings, (functions.clone(), functions), &archive, &mut Registry::default());
+    let mut job_metrics = Registry::default();
+    stator_jobs::start(&node, settings, (functions.clone(), functions), &archive, &mut job_metrics);
     stator_accelerator::tell_caches(&node, &*network);
     let accelerator =
         Accelerator::start(&node, &network, stator_accelerator::Settings::default(), &mut Registry::default());
     let gateway = gateway_of(&node, accelerator.door(Audience::Http), Some(archive));
-    Ok(Started { node, gateway })
+    Ok(Started { node, gateway, job_metrics: Arc::new(job_metrics) })
 }
 
 /// A way into a node, whose commands go through this door.
@@ -466,6 +483,6 @@ fn identity(place: &Place) -> ClusterIdentity {
     }
 }
 
-fn node_start(directory: u128, start_counter: u64) -> NodeInfo {
-    NodeInfo { directory, start_counter, format: CLUSTER_FORMAT, ..NodeInfo::default() }
+fn node_start(directory: u128, start_counter: u64, format: u32) -> NodeInfo {
+    NodeInfo { directory, start_counter, format, ..NodeInfo::default() }
 }

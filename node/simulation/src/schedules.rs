@@ -136,6 +136,10 @@ schedules! {
     REGION_EXPIRIES_IN_FLIGHT = "region-expiries-in-flight", crate::regions::troubles::anti_entropy::expiries_in_flight;
     /// Other regions cannot read the requests of a pass. It reports that, and completes after their upgrade.
     REGION_OLDER_RELEASE = "region-older-release", crate::regions::troubles::anti_entropy::older_release;
+    /// A region restarts long before its next anti-entropy pass is due. It runs a pass at once.
+    REGION_STARTUP_PASS = "region-startup-pass", crate::regions::troubles::two_regions::startup_pass;
+    /// An item is deleted in clusters whose format has no anti-entropy. Its tombstone stays until both regions have it.
+    REGION_OLD_FORMAT = "region-old-format", crate::regions::troubles::two_regions::tombstones_in_old_format;
     /// Time to live is disabled while a region is cut off, and then the items' time passes.
     REGION_TTL_DISABLED = "region-ttl-disabled", crate::regions::troubles::divergence::ttl_disabled;
     /// An item expires while one region answers but takes no items.

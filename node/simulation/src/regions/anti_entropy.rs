@@ -11,9 +11,11 @@ use stator_catalog::anti_entropy::TablePasses;
 use stator_jobs::AllSettings;
 use std::{sync::Arc, time::Duration};
 
-/// Frequent passes, with pages so small that even a small table has several.
+/// Frequent passes, with pages so small that even a small table has several. A scenario may set its own interval.
 pub(crate) fn with_frequent_passes(mut settings: AllSettings) -> AllSettings {
-    settings.controllers.anti_entropy.interval = Duration::from_secs(5);
+    if settings.controllers.anti_entropy.interval == AllSettings::default().controllers.anti_entropy.interval {
+        settings.controllers.anti_entropy.interval = Duration::from_secs(5);
+    }
     settings.controllers.anti_entropy.page_bytes = 1_000;
     settings
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod anti_entropy;
 pub(crate) mod divergence;
+pub(crate) mod two_regions;
 
 use super::{BEFORE, HOURS_MS, NAMES, Regions, play_with, play_with_settings};
 use crate::{

@@ -2,6 +2,7 @@
 
 mod clocks;
 mod cold_rows;
+mod deleted_tables;
 mod function_logs;
 mod indexes;
 mod placement;
@@ -10,6 +11,7 @@ mod regions;
 mod scaling;
 mod schedules;
 mod simulation;
+mod status;
 mod streams;
 mod throttling;
 mod transactions;

@@ -36,6 +36,15 @@ fn states(cluster: &Cluster) -> Vec<(WorkKind, WorkState)> {
     reports(cluster).iter().map(|work| (work.kind, work.state)).collect()
 }
 
+/// The kinds for which the metrics name stalled work. The series of all other kinds have an empty `work` label.
+fn stalled_kinds(cluster: &Cluster) -> Vec<&'static str> {
+    let is_stalled = |kind: &&str| {
+        let series = format!("stator_work_stalled_seconds{{kind=\"{kind}\",work=\"\"}}");
+        cluster.metric(NODE, &series).is_none()
+    };
+    WorkKind::ALL.into_iter().map(WorkKind::name).filter(is_stalled).collect()
+}
+
 async fn block_pause_and_fix_a_mapping(cluster: Arc<Cluster>) {
     cluster.add(1.0).await.expect("a node");
     let create = json!({
@@ -67,6 +76,8 @@ async fn block_pause_and_fix_a_mapping(cluster: Arc<Cluster>) {
     sleep(WorkKind::Mapping.stall_limit()).await;
     assert_eq!(states(&cluster), [(WorkKind::Mapping, WorkState::Stalled)]);
     assert!(reports(&cluster)[0].name.ends_with("from table orders to function broken"));
+    assert!(reports(&cluster)[0].kind.advice().contains("stator logs"));
+    assert_eq!(stalled_kinds(&cluster), ["mapping"]);
     assert!(drained(&cluster).await.is_err());
 
     let update = |function: &str, enabled: bool| MappingChange::Update {
@@ -77,6 +88,7 @@ async fn block_pause_and_fix_a_mapping(cluster: Arc<Cluster>) {
     change_mapping(&cluster, update(BROKEN, false)).await;
     assert_eq!(drained(&cluster).await, Ok(()));
     assert_eq!(states(&cluster), [(WorkKind::Mapping, WorkState::Paused)]);
+    assert!(stalled_kinds(&cluster).is_empty());
 
     change_mapping(&cluster, update(SOUND, true)).await;
     assert_eq!(drained(&cluster).await, Ok(()));
