@@ -33,7 +33,7 @@ pub(crate) async fn submit_batch(handler: &OperationHandler<'_>, commands: Vec<B
 }
 
 /// Whether a table of the batch is deleted. A new table may have its name, if this node's copy of the catalog is old.
-fn met_deleted_table(outcomes: &[Result<Reply, Refusal>]) -> bool {
+pub(crate) fn met_deleted_table(outcomes: &[Result<Reply, Refusal>]) -> bool {
     outcomes.iter().any(|outcome| matches!(outcome, Err(Refusal::NoSuchTable)))
 }
 

@@ -4,7 +4,7 @@ use crate::{
     audit::Trail,
     dynamodb::OperationHandler,
     fan_out,
-    items::submit_batch,
+    items::{met_deleted_table, submit_batch},
     reply_memory::{wait_before_write, write_returns_item},
 };
 use stator_api::{
@@ -13,6 +13,18 @@ use stator_api::{
 };
 use stator_catalog::TableDescription;
 use stator_cluster::Consistency;
+use stator_partition::Refusal;
+
+async fn find_tables(handler: &mut OperationHandler<'_>, input: &BatchExecuteStatement) -> FoundTables {
+    let mut tables = FoundTables::new();
+    for reference in input.references() {
+        if !tables.contains_key(&reference.name) {
+            let found = handler.look_up_table(reference).await;
+            tables.insert(reference.name.clone(), found);
+        }
+    }
+    tables
+}
 
 impl OperationHandler<'_> {
     pub(crate) async fn execute_statement(&mut self) -> Result<(), ApiError> {
@@ -51,19 +63,23 @@ impl OperationHandler<'_> {
 
     pub(crate) async fn batch_execute_statement(&mut self) -> Result<(), ApiError> {
         let mut input = BatchExecuteStatement::parse(self.body)?;
-        let mut tables = FoundTables::new();
-        for reference in input.references() {
-            if !tables.contains_key(&reference.name) {
-                let found = self.look_up_table(reference).await;
-                tables.insert(reference.name.clone(), found);
-            }
-        }
+        let mut tables = find_tables(self, &input).await;
         input.authorize(|action| self.authorize(action));
-        let (batch, commands) = input.commands(&tables);
+        let (mut batch, commands) = input.commands(&tables);
         if commands.iter().any(|one| write_returns_item(&one.command)) {
             wait_before_write(self).await?;
         }
-        let outcomes = submit_batch(self, self.with_writer(commands)).await;
+        let mut outcomes = submit_batch(self, self.with_writer(commands)).await;
+        // A failed refresh does not fail the request, because other statements may have been applied.
+        if met_deleted_table(&outcomes) && self.refresh_catalog().await.is_ok() {
+            tables = find_tables(self, &input).await;
+            let (places, commands) =
+                input.retry_commands(&tables, &mut batch, &outcomes, |action| self.authorize(action));
+            let mut retried = submit_batch(self, self.with_writer(commands)).await.into_iter();
+            for place in places {
+                outcomes[place] = retried.next().unwrap_or(Err(Refusal::Overloaded));
+            }
+        }
         input.render(&tables, &batch, outcomes, &mut self.out)
     }
 }

@@ -107,6 +107,31 @@ impl BatchExecuteStatement {
         (StatementBatch { planned }, commands)
     }
 
+    /// Plans the statements again whose table was deleted, for the `tables` that have the names now. `may` authorizes
+    /// each of them. Returns their commands, each with the position of the outcome that its own replaces.
+    pub fn retry_commands(
+        &self,
+        tables: &FoundTables,
+        batch: &mut StatementBatch,
+        outcomes: &[Result<Reply, Refusal>],
+        may: impl Fn(TableAction<'_>) -> Result<(), ApiError>,
+    ) -> (Vec<usize>, Vec<BatchCommand>) {
+        let (mut places, mut commands) = (Vec::new(), Vec::new());
+        for (statement, planned) in self.statements.iter().zip(&mut batch.planned) {
+            let (Planned::Write(place) | Planned::Read(place, _)) = *planned else { continue };
+            let (Ok(statement), Some(Err(Refusal::NoSuchTable))) = (statement, outcomes.get(place)) else { continue };
+            *planned = match may(statement.0.action()).and_then(|()| plan(statement, tables)) {
+                Err(error) => Planned::Refused(error),
+                Ok((command, selecting)) => {
+                    places.push(place);
+                    commands.push(command);
+                    selecting.map_or(Planned::Write(place), |selecting| Planned::Read(place, Box::new(selecting)))
+                }
+            };
+        }
+        (places, commands)
+    }
+
     /// The response's body, from the outcomes of all commands in their order.
     pub fn render(
         &self,

@@ -188,6 +188,37 @@ async fn a_table_made_again_under_its_name_is_found() {
 }
 
 #[tokio::test]
+async fn batch_execute_statement_retries_only_the_statements_on_a_recreated_table() {
+    let edge = Edge::start(open()).await;
+    let mut client = Client::connect(&edge).await;
+    client.create_table().await;
+    let other = json!({"TableName": "other", "BillingMode": "PAY_PER_REQUEST",
+        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}]});
+    client.ok("CreateTable", other).await;
+    for (of_other, of_music, expected) in [
+        // A second INSERT into `other` would fail with DuplicateItem.
+        (
+            "INSERT INTO other VALUE {'id': 'a'}",
+            "INSERT INTO music VALUE {'artist': 'Bach', 'song': 'Air'}",
+            json!({"TableName": "other"}),
+        ),
+        (
+            "SELECT * FROM other WHERE id = 'a'",
+            "SELECT * FROM music WHERE artist = 'Bach' AND song = 'Air'",
+            json!({"TableName": "other", "Item": {"id": {"S": "a"}}}),
+        ),
+    ] {
+        edge.world.lag();
+        client.ok("DeleteTable", json!({"TableName": "music"})).await;
+        client.create_table().await;
+        let statements = json!({"Statements": [{"Statement": of_other}, {"Statement": of_music}]});
+        let reply = client.ok("BatchExecuteStatement", statements).await;
+        assert_eq!(reply["Responses"], json!([expected, {"TableName": "music"}]));
+    }
+}
+
+#[tokio::test]
 async fn a_reply_is_not_held_back_for_ever() {
     let edge = Edge::start(open()).await;
     let mut client = Client::connect(&edge).await;
