@@ -47,6 +47,7 @@ mod streams;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod transaction_retries;
 mod transactions;
 
 pub use admin::{ADMIN_REQUEST_BYTES_MAX, ADMIN_TARGET_PREFIX, AdminOperation, Administrator};

@@ -4,6 +4,7 @@ use crate::{
     audit::Trail,
     dynamodb::OperationHandler,
     reply_memory::{transaction_returns_items, wait_before_write},
+    transaction_retries::find_committed,
 };
 use stator_api::{
     ApiError,
@@ -30,14 +31,35 @@ async fn read(handler: &OperationHandler<'_>, gets: Vec<PlacedGet>) -> Result<Ve
     handler.gateway.coordinator.get_within(Trail::gets(handler, gets), &reserve, handler.deadline).await
 }
 
+/// Answers a request that failed with `error` before it was sent as a repeat, if an earlier attempt has committed.
+async fn render_if_committed(
+    handler: &mut OperationHandler<'_>,
+    input: &ExecuteTransaction,
+    error: ApiError,
+) -> Result<(), ApiError> {
+    let (tables, writes) = Box::pin(find_committed(handler, input, error)).await?;
+    let outcome = handler.write_outcome(Transacted::Repeated, input.reads_of_repeat(&writes)).await;
+    input.render_written(&tables, &outcome, &mut handler.out);
+    Ok(())
+}
+
 impl OperationHandler<'_> {
     /// Carries out a TransactWriteItems: its tables, and what it came to.
     pub(crate) async fn transact_write(
         &mut self,
         input: &TransactWriteItems,
     ) -> Result<(TablesByName, Outcome), ApiError> {
-        let mut tables = self.authorized_tables(input.actions()).await?;
-        let (mut writes, request) = input.writes(&tables)?;
+        let tables = self.authorized_tables(input.actions()).await;
+        let planned = tables.and_then(|tables| input.writes(&tables).map(|writes| (tables, writes)));
+        let (mut tables, (mut writes, request)) = match planned {
+            Ok(planned) => planned,
+            Err(error) => {
+                // Boxed, because it is rare and would enlarge the future of every request.
+                let (tables, writes) = Box::pin(find_committed(self, input, error)).await?;
+                let outcome = self.write_outcome(Transacted::Repeated, input.reads_of_repeat(&writes)).await;
+                return Ok((tables, outcome));
+            }
+        };
         if transaction_returns_items(&writes) {
             wait_before_write(self).await?;
         }
@@ -77,7 +99,11 @@ impl OperationHandler<'_> {
 
     pub(crate) async fn execute_transaction(&mut self) -> Result<(), ApiError> {
         let input = ExecuteTransaction::parse(self.body)?;
-        let tables = self.authorized_tables(input.actions()).await?;
+        let tables = self.authorized_tables(input.actions()).await;
+        let tables = match tables {
+            Ok(tables) => tables,
+            Err(error) => return render_if_committed(self, &input, error).await,
+        };
         let done = self.execute_on(&input, &tables).await;
         if matches!(done, Err(ApiError::ResourceNotFound(_)))
             && let Some(successors) = self.find_recreated_tables(&tables, input.actions()).await?
@@ -89,7 +115,11 @@ impl OperationHandler<'_> {
     }
 
     async fn execute_on(&mut self, input: &ExecuteTransaction, tables: &TablesByName) -> Result<(), ApiError> {
-        match input.transaction(tables)? {
+        let transaction = match input.transaction(tables) {
+            Ok(transaction) => transaction,
+            Err(error) => return render_if_committed(self, input, error).await,
+        };
+        match transaction {
             Transaction::Reads(reads) => {
                 let got = read(self, reads.gets()).await?;
                 input.render_read(tables, &reads, &got, &mut self.out)

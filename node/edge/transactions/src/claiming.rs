@@ -4,13 +4,16 @@
 //! partitions, before the decision. So of two different requests with one token only one can have an effect. The claim does not say
 //! whether the transaction happened: the partition of its first item does, and has it happen once.
 
-use crate::coordinator::Coordinator;
+use crate::{
+    coordinator::{Coordinator, Transacted},
+    parts::Part,
+};
 use stator_catalog::SystemTable;
 use stator_cluster::{ChangeError, Consistency, Deadline, known_system_table, system_table};
 use stator_mutants::Mutant;
 use stator_partition::{
     Refusal,
-    transactions::{CancellationReason, ClaimedTables, RequestToken},
+    transactions::{CancellationReason, ClaimedTables, PlacedWrite, RequestToken},
 };
 
 impl Coordinator {
@@ -35,6 +38,23 @@ impl Coordinator {
             Ok(written) => Ok(written.old_bytes > 0),
             Err(Refusal::ConditionFailed { old_item }) => Err(request.claim_refusal(tables, old_item.as_deref())),
             Err(Refusal::NoSuchTable) => Err(Refusal::Unavailable("request tokens have no table".to_owned())),
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// Whether the request, whose first write is `first`, has committed. If so, its transaction is also finished.
+    /// Neither claims the token nor writes an item. `TokenMismatch`: another request has committed with the token.
+    pub async fn has_committed(
+        &self,
+        first: &PlacedWrite,
+        request: RequestToken,
+        deadline: Deadline,
+    ) -> Result<bool, Refusal> {
+        // The home looks the token up before it evaluates conditions, so this needs no command of its own.
+        let part = Part { place: first.place, at: vec![0], items: vec![first.failing_check()] };
+        match self.write_one(&part, &Some(request), deadline).await {
+            Ok(transacted) => Ok(transacted == Transacted::Repeated),
+            Err(Refusal::Cancelled(_) | Refusal::NoSuchTable) => Ok(false),
             Err(refusal) => Err(refusal),
         }
     }

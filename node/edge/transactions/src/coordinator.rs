@@ -132,7 +132,7 @@ impl Coordinator {
     }
 
     /// A transaction in one partition.
-    async fn write_one(
+    pub(crate) async fn write_one(
         &self,
         part: &Part<TransactionWrite>,
         request: &Option<RequestToken>,

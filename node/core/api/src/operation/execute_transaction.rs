@@ -121,6 +121,12 @@ impl ExecuteTransaction {
         Ok(Transaction::Writes(writes, request))
     }
 
+    /// The request with only its first statement, whose partition stores the token. `None` if it has no token.
+    pub fn first_item_with_token(&self) -> Option<ExecuteTransaction> {
+        let token = Some(self.token.clone()?);
+        Some(ExecuteTransaction { statements: vec![self.statements.first()?.clone()], token, capacity: self.capacity })
+    }
+
     /// The reads that a repeat of the request consumes, if it is to be told.
     pub fn reads_of_repeat(&self, writes: &[PlacedWrite]) -> Vec<PlacedGet> {
         if self.capacity == CapacityDetail::None {

@@ -225,6 +225,12 @@ impl TransactWriteItems {
         Ok((writes, request))
     }
 
+    /// The request with only its first item, whose partition stores the token. `None` if it has no token.
+    pub fn first_item_with_token(&self) -> Option<TransactWriteItems> {
+        let token = Some(self.token.clone()?);
+        Some(TransactWriteItems { writes: vec![self.writes.first()?.clone()], token, ..*self })
+    }
+
     /// The reads that a repeat of the request consumes, if it is to be told.
     pub fn reads_of_repeat(&self, writes: &[PlacedWrite]) -> Vec<PlacedGet> {
         if self.capacity == CapacityDetail::None {

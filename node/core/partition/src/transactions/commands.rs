@@ -10,7 +10,7 @@ use crate::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_changelog::ChangedBy;
-use stator_expression::{Condition, Update};
+use stator_expression::{Condition, Path, Test, Update};
 use stator_item::size::{ITEM_BYTES_MAX, item_size_encoded, key_size};
 use stator_item::{Key, Timestamp};
 
@@ -95,6 +95,14 @@ impl PlacedWrite {
     /// The read of the same item.
     pub fn read(&self) -> PlacedGet {
         PlacedGet { place: self.place, get: Get { key: self.write.key().clone(), projection: None } }
+    }
+
+    /// A check of the same item that no item passes. A transaction with it never commits.
+    pub fn failing_check(&self) -> TransactionWrite {
+        let exists = Condition::test(Test::Exists(Path::attribute("a")));
+        let never = exists.and(Condition::test(Test::NotExists(Path::attribute("a"))));
+        let options = WriteOptions { condition: Some(never), ..WriteOptions::default() };
+        TransactionWrite::Check(Check { key: self.write.key().clone(), options })
     }
 }
 

@@ -2,9 +2,12 @@
 
 use super::{
     client::Client,
+    functions::in_a_while,
     world::{Edge, Weather, open},
 };
 use serde_json::{Value as Json, json};
+use stator_catalog::Change;
+use stator_cluster::Tables;
 use stator_partition::Refusal;
 
 fn song(artist: &str) -> Json {
@@ -184,6 +187,60 @@ async fn retry_is_not_applied_again_after_the_table_of_its_first_item_is_recreat
     assert_eq!(refused.error(), (400, "ValidationException".into()));
     let got = client.ok("GetItem", json!({"TableName": "other", "Key": key})).await;
     assert_eq!(got["Item"]["plays"], json!({"N": "2"}));
+}
+
+#[tokio::test]
+async fn retry_of_a_committed_transaction_succeeds_although_its_item_does_not_fit_a_new_index() {
+    let (_edge, mut client) = begin().await;
+    let insert = json!({"Statement": "INSERT INTO music VALUE {'artist': 'c', 'song': 'a', 'plays': 1}"});
+    let mut requests = [
+        ("TransactWriteItems", items(&[add("a"), put("b", 1)]), "TransactionCanceledException"),
+        ("ExecuteTransaction", json!({"TransactStatements": [insert]}), "ValidationException"),
+    ];
+    for (operation, request, _) in &mut requests {
+        request["ClientRequestToken"] = json!(*operation);
+        client.ok(operation, request.clone()).await;
+    }
+    let index = json!({"IndexName": "by-plays", "KeySchema": [{"AttributeName": "plays", "KeyType": "HASH"}],
+        "Projection": {"ProjectionType": "KEYS_ONLY"}});
+    let update = json!({"TableName": "music", "GlobalSecondaryIndexUpdates": [{"Create": index}],
+        "AttributeDefinitions": [{"AttributeName": "plays", "AttributeType": "S"}]});
+    client.ok("UpdateTable", update).await;
+    for (operation, mut request, error) in requests {
+        client.ok(operation, request.clone()).await;
+        request["ClientRequestToken"] = json!("unused");
+        // Twice, because the look-up must not store the token.
+        for _ in 0..2 {
+            assert_eq!(client.call(operation, request.clone()).await.error(), (400, error.into()));
+        }
+    }
+    let other = json!({"TransactItems": [add("a"), put("b", 2)], "ClientRequestToken": "TransactWriteItems"});
+    assert_eq!(client.call("TransactWriteItems", other).await.error().0, 400);
+    let got = client.ok("TransactGetItems", items(&[get("a")])).await;
+    assert_eq!(got, json!({"Responses": [{"Item": with("a", 1)}]}));
+}
+
+#[tokio::test]
+async fn retry_of_a_committed_transaction_is_not_refused_after_its_second_table_is_deleted() {
+    let (edge, mut client) = begin().await;
+    let other = json!({"TableName": "other", "BillingMode": "PAY_PER_REQUEST",
+        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
+        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}]});
+    client.ok("CreateTable", other).await;
+    let put_other = json!({"Put": {"TableName": "other", "Item": {"id": {"S": "a"}}}});
+    let request = |token: &str| json!({"TransactItems": [add("a"), put_other], "ClientRequestToken": token});
+    client.ok("TransactWriteItems", request("first")).await;
+    *edge.world.finishes.lock() = false;
+    edge.world.change(Change::DeleteTable { name: "other".to_owned() }, in_a_while()).await.expect("it is DELETING");
+    client.ok("TransactWriteItems", request("first")).await;
+    edge.world.finish();
+    // Without the key schema of the table, the retry cannot be told from another request with its token.
+    let unknown = client.call("TransactWriteItems", request("first")).await;
+    assert_eq!(unknown.error(), (500, "InternalServerError".into()));
+    let refused = client.call("TransactWriteItems", request("second")).await;
+    assert_eq!(refused.error(), (400, "ResourceNotFoundException".into()));
+    let got = client.ok("TransactGetItems", items(&[get("a")])).await;
+    assert_eq!(got, json!({"Responses": [{"Item": with("a", 1)}]}));
 }
 
 #[tokio::test]
