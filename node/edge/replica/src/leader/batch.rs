@@ -11,7 +11,8 @@
 //! messages. With twelve partitions at work on two cores that is a tenth more transactions.
 //!
 //! Guarantees, if nothing is in flight: a single client does not wait, no command waits where entries take less than [`ENTRY_MIN`],
-//! and none waits longer than [`WAIT_MAX`]. The order of commands is kept.
+//! and none waits longer than [`WAIT_MAX`]. A batch keeps the order of its commands, but the leader may defer writes to
+//! large items to the next batch.
 
 use super::COMMANDS_AT_ONCE;
 use std::time::Duration;

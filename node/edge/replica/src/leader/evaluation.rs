@@ -113,8 +113,8 @@ impl Evaluation {
         self.pack.is_full()
     }
 
-    /// Evaluates a command on top of all earlier ones, and packs its effects. From `slice_end` on, by the elapsed clock,
-    /// a command that needs a large row is deferred.
+    /// Evaluates a command on top of all earlier ones, and packs its effects. From `slice_end` on, by the elapsed
+    /// clock, a command that needs a large row is deferred.
     pub fn evaluate(&mut self, shared: &Shared, waiting: Waiting, slice_end: Duration) -> Turn {
         let Waiting { request, reply_to, reach } = waiting;
         let now = shared.environment.clock.elapsed();
