@@ -242,7 +242,7 @@ impl Network for Plug {
                     wires.deliver(from, to, service, body.clone());
                 }
                 let Some(answered) = wires.deliver(from, to, service, body) else {
-                    return Err(NetworkError::Unreachable(to, "connection refused".to_owned()));
+                    return Err(NetworkError::NotSent(to, "connection refused".to_owned()));
                 };
                 // The receiver's task was dropped: it died with the message in hand, and its connections broke.
                 let Ok(answer) = answered.await else {
