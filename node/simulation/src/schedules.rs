@@ -304,6 +304,8 @@ schedules! {
     TRIGGER_BEHIND = "trigger-behind", triggers::trigger_behind;
     /// A stream's policy denies a trigger's reads for a while; later its function fails.
     DENIED_TRIGGER = "denied-trigger", triggers::denied_trigger;
+    /// A failing mapping recovers on the last record of a deleted table: its last result must become `OK`.
+    RESULT_AT_STREAM_END = "result-at-stream-end", triggers::result_at_stream_end;
     /// Calls fail in each way in which they can.
     FAILING_CALLS = "failing-calls", triggers::failing_calls;
     /// Destinations refuse what they are told, for a while or for good.

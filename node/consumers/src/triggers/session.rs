@@ -156,7 +156,9 @@ impl Session<'_, '_> {
                 waiting: FuturesUnordered::new(),
                 at: &mut *at,
             };
-            match session.bring().await? {
+            let end = session.bring().await?;
+            session.flush_result().await;
+            match end {
                 ShardEnd::Stopped => return Ok(SessionEnd::Stopped),
                 ShardEnd::Done => position = session.next_shard().await?,
             }
@@ -423,6 +425,25 @@ impl Session<'_, '_> {
         self.result
             .filter(|_| !self.is_noting)
             .map(|_| self.result_noted_at.map_or(Duration::ZERO, |at| at + RESULT_EVERY))
+    }
+
+    /// Writes the last result without waiting for [`RESULT_EVERY`], because the stream may never cause another call.
+    async fn flush_result(&mut self) {
+        if !self.at.led.is_led() || self.at.current().is_none() {
+            return;
+        }
+        self._handover = None;
+        self.wait_until_noted().await;
+        self.result_noted_at = None;
+        self.note_result(&self.now());
+        self.wait_until_noted().await;
+    }
+
+    /// Ignores other events: at the end of a shard or session, only a read can still be running.
+    async fn wait_until_noted(&mut self) {
+        while self.is_noting {
+            self.is_noting = !matches!(self.waiting.next().await, Some(News::ResultNoted) | None);
+        }
     }
 
     /// Updates the mapping's last result in the catalog, if it has changed.

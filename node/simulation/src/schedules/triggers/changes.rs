@@ -225,3 +225,21 @@ pub(in crate::schedules) fn denied_trigger(seed: u64) -> Played {
         played
     })
 }
+
+pub(in crate::schedules) fn result_at_stream_end(seed: u64) -> Played {
+    play_on(&ALONE, seed, with_partitions(1), async |stage| {
+        let mut played = Played::default();
+        make_streamed(stage, TABLE, "NEW_IMAGE").await;
+        let id = map(stage, 1, TrimHorizon, calling(BROKEN)).await;
+        write(stage, 0..1).await;
+        sleep(SECOND).await;
+        played.note(unequal("the result of the failed call", result(stage, id), Some(ProcessingResult::Problem)));
+        done(stage, Operation::DeleteTable, json!({"TableName": TABLE})).await;
+        stage.catalog_becomes("the end of the table", |catalog| catalog.table(TABLE).is_none()).await;
+        update(stage, id, calling(SOUND), true).await;
+        played.note(unequal("delivered records", seen(stage, SOUND, 0).await, vec![0]));
+        sleep(SECOND).await;
+        played.note(unequal("the result of the last call", result(stage, id), Some(ProcessingResult::Ok)));
+        played
+    })
+}
