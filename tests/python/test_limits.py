@@ -172,7 +172,7 @@ def test_a_transaction_on_an_item_with_the_largest_encoding_finishes_and_release
                 {"IndexName": name, "KeySchema": schema(name), "Projection": {"ProjectionType": "ALL"}}
                 for name in names
             ],
-            StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"},
+            StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"},
         )
         client.get_waiter("table_exists").wait(TableName="indexed", WaiterConfig={"Delay": 1, "MaxAttempts": 20})
         create_table(client, "first")
