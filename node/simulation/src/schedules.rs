@@ -23,6 +23,7 @@ mod requests;
 mod stage;
 mod streams;
 pub(crate) mod sweep;
+mod transaction_retries;
 mod transactions;
 mod triggers;
 
@@ -92,6 +93,8 @@ schedules! {
     ABANDONED_INTENT = "abandoned-intent", transactions::abandoned_intent;
     /// A participant is without a majority for two minutes, from the moment in which it has prepared.
     LONG_AFTER_COMMIT = "long-after-commit", transactions::long_after_commit;
+    /// A committed transaction is retried after a new index has made its items invalid. The retry must succeed.
+    RETRY_AFTER_NEW_INDEX = "retry-after-new-index", transaction_retries::retry_after_new_index;
     /// Transactions are left at each of their steps, many at once, in groups that would fall asleep.
     SWEEP = "sweep", sweep::sweep;
     /// Of two items one is there at any moment: each goes while the other is read, and comes back.
