@@ -132,10 +132,12 @@ trim:
 
 packages:
 	@setup/rust
+	@setup/switch-checkout $(CARGO_TARGET_DIR)
 	@setup/packages
 
 build-packages:
 	@setup/rust
+	@setup/switch-checkout $(CARGO_TARGET_DIR)
 	@setup/packages build
 
 fix: ## Formats, and mends what clippy can mend.
